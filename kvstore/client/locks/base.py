@@ -38,6 +38,8 @@ def checked_reentrant(reentrant: bool | None) -> bool | None:
 class BaseLock(OfOneProcess, ABC):
     """What Lock and AsyncLock have in common."""
 
+    __slots__ = ("_own",)  # a lock object and its holds share all other attributes
+
     _tenure_type: ClassVar[type[Tenure]]
     _turn_type: ClassVar[Any]  # a lock for the threads or tasks that share this object
     _is_awaited: ClassVar[bool]
@@ -64,6 +66,8 @@ class BaseLock(OfOneProcess, ABC):
         self._client = client
         self._holders = Holders(terms, checked_reentrant(reentrant), type(self)._turn_type, lost)
         self._holders.maker = self._caller()
+        if reentrant is None:
+            self._holders.guess.note_maker()
         self._own: Hold | None = None  # None: this is the lock object
 
     @abstractmethod
@@ -79,8 +83,8 @@ class BaseLock(OfOneProcess, ABC):
     def _object_of(self, hold: Hold) -> Self:
         lock: Self | None = hold.lock()
         if lock is None:
-            lock = self._of(self._holders)
-            vars(lock).update(vars(self), _own=hold)  # with what a subclass or the program has added
+            lock = object.__new__(type(self))
+            lock.__dict__, lock._own = self.__dict__, hold
             hold.lock = ref(lock)
         return lock
 

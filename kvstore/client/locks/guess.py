@@ -82,6 +82,15 @@ class Guess:
     def __init__(self, name: bytes) -> None:
         self._name = name
         self._told: set[tuple[str, str]] = set()
+        self._maker: tuple[int, CodeType] | None = None  # the frame itself would keep its variables alive
+
+    def note_maker(self) -> None:
+        """Notes the function of the program that makes the lock object now."""
+        frame = sys._getframe(1)
+        while frame.f_back and (_is_own(frame) or frame.f_code.co_name == "__init__"):
+            frame = frame.f_back
+        if not frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):  # one may go on to release it
+            self._maker = id(frame), frame.f_code
 
     def around(self, origin: Any, blocks: list[Block[Held]]) -> Block[Held] | None:
         """Returns the innermost of these blocks that lies around the origin."""
@@ -106,6 +115,10 @@ class Guess:
             return False
         if depth == 0:
             deprecated("`with lock:` takes over what acquire() took: write `with lock.acquire():`")
+            return False
+        function = owner.function
+        if function and self._maker == (id(function), function.f_code) and owner.is_around(origin):
+            deprecated("`with` takes over the lock that a function has acquired: `return lock.acquire()`")
             return False
         if is_callers or is_of_hold or is_left:
             self._tell(False, "acquire() was called by a function that does not run here any more")

@@ -9,7 +9,7 @@ from contextvars import copy_context
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
+from kvstore.client import AsyncClient, Client, HeldByAnother, Lock, NotHeld
 from kvstore.client.locks import tenure
 from kvstore.recipes import Queue, ReadLock, WriteLock
 from tests.harness.waiting import wait_for
@@ -207,3 +207,35 @@ def test_a_claim_whose_grant_gets_no_answer_is_taken_back(cluster, client):
         client.close()
         assert isinstance(attempt.exception(WAIT_SECONDS), errors.AssentError)
         wait_for(lambda: not other.prefix("/it/").count)
+
+
+def test_a_block_takes_over_the_lock_that_a_helper_has_made_and_acquired(client):
+    def locked():
+        lock = client.lock("/it", wait_seconds=0)
+        lock.acquire()
+        return lock
+
+    with pytest.warns(DeprecationWarning, match=r"return lock\.acquire"), locked() as held:
+        assert held.remaining()
+    assert client.prefix("/it/").count == 0
+    lock = locked()
+    with ThreadPoolExecutor(1) as pool, pytest.raises(HeldByAnother):
+        pool.submit(enter, lock).result()
+    lock.release()
+
+
+@pytest.mark.parametrize("reentrant", [None, False, True])
+def test_a_subclass_finds_at_its_release_what_it_has_noted_in_the_block(client, reentrant):
+    class Noting(Lock):
+        def __enter__(self):
+            super().__enter__()
+            self.entered = self.token
+            return self
+
+        def release(self):
+            self.released = self.entered
+            super().release()
+
+    with Noting(client, "/it", ttl_seconds=60, wait_seconds=0, on_lost=None, reentrant=reentrant) as lock:
+        token = lock.token
+    assert lock.released == token and client.prefix("/it/").count == 0
