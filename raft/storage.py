@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
+from raft.core.copyable_error import CopyableError
 from raft.core.crc import crc32
 from raft.core.entries import Entry, EntryBatch, HardState, Index, Term
 from raft.core.entries import Recovered as Recovered  # for programs that bring a storage of their own
@@ -61,7 +62,7 @@ ALLOW_LARGER_FILES = (
 )
 
 
-class StorageError(Exception):
+class StorageError(CopyableError):
     """Any refusal of the disk side."""
 
     __slots__ = ()
@@ -82,6 +83,12 @@ class StorageFailed(StorageError):
     def remedy(self) -> str:
         """What to do. If the permission was refused, the disk is not at fault."""
         return GIVE_THE_DIRECTORY if isinstance(self.__cause__, PermissionError) else LOOK_AT_THE_DISK
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        make, arguments, fields = super().__reduce__()
+        if isinstance(self.__cause__, PermissionError):  # the remedy depends on it
+            fields["__cause__"] = self.__cause__
+        return make, arguments, fields
 
     def __str__(self) -> str:
         return f"{self.action} of {self.path} failed: {self.cause}. {self.remedy}"

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from raft.core.copyable_error import CopyableError
 from raft.core.entries import NodeId
 
 
-class RaftError(Exception):
+class RaftError(CopyableError):
     """A refusal that every caller must expect."""
 
     __slots__ = ()
@@ -209,7 +210,7 @@ class InvariantBroken(AssertionError):
     check."""
 
 
-class StateDamaged(Exception):
+class StateDamaged(CopyableError):
     """A state machine has found its own state damaged, for example by bad memory.
 
     It may raise this in apply(), in fingerprint(), or while it makes a snapshot. The node is then fenced.
