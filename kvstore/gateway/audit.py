@@ -7,6 +7,7 @@ A client can cause refusals at no cost, so only some of them are written, and th
 from __future__ import annotations
 
 import logging
+import re
 from typing import Any, Final
 
 import msgpack
@@ -26,12 +27,15 @@ ROOT: Final = "root"
 
 # How the result of a refused request begins: a msgpack array of code and text.
 _DENIED: Final = bytes((0x92, PERMISSION_DENIED))
+_ADDRESS: Final = re.compile(r"[\w.:/%\[\]-]+")
 _TINY_BYTES: Final = 64  # results of this size are searched faster than they are stepped over
 
 
 def origin(address: str) -> str:
     """Returns the end of a line about a client at this address, if that is known."""
-    return f" address={address}" if address else ""
+    if not address:
+        return ""
+    return f" address={address if _ADDRESS.fullmatch(address) else repr(address)}"  # a proxy may claim any
 
 
 class RefusalLog:

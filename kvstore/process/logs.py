@@ -1,7 +1,8 @@
 """Formats the log lines of a node: as text with key=value pairs, or as JSON.
 
 Knows the logging module and the journal, and nothing else of the system. Callers write messages as key=value
-pairs; the JSON format splits them into fields again.
+pairs; the JSON format splits them into fields again. Only a message's template makes fields: what stands for
+`key=%s` or `key=%r` becomes one word or one quoted string, whatever it contains.
 """
 
 from __future__ import annotations
@@ -13,11 +14,16 @@ import re
 import select
 import sys
 import time
+from collections.abc import Callable, Mapping
 from typing import TextIO
 
 from kvstore.process import journal
 
-_PAIR = re.compile(r"(\w+)=(\"[^\"]*\"|\S+)")
+_OUR_LOGGERS = ("assent", "actors", "raft", "kvstore")
+_QUOTED = re.compile(r"""b?(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")  # as repr() writes it
+_PAIR = re.compile(rf"(\w+)=({_QUOTED.pattern}(?!\S)|\S+)")
+_WORD = re.compile(r"""[^\s'"\\=]*""")
+_PLACEHOLDER = re.compile(r"%%|(?P<sign>=?)(?P<format>%[-+#0-9.]*[a-z])")
 
 
 class KeyValueFormatter(logging.Formatter):
@@ -29,9 +35,9 @@ class KeyValueFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         name = record.name.removeprefix("assent.")
-        line = f"{_timestamp(record)} {record.levelname} {self._node} {name} {record.getMessage()}"
-        if record.exc_info:
-            line = f"{line}\n{self.formatException(record.exc_info)}"
+        line = f"{_timestamp(record)} {record.levelname} {self._node} {name} {_message(record, _hidden)}"
+        if record.exc_info:  # indented, so that the text of an error cannot pass for a line of the log
+            line = "\n  ".join([line, *self.formatException(record.exc_info).splitlines()])
         return line
 
 
@@ -43,8 +49,9 @@ class JsonFormatter(logging.Formatter):
         self._node = node
 
     def format(self, record: logging.LogRecord) -> str:
-        message = record.getMessage()
-        fields: dict[str, str] = {key: value.strip('"') for key, value in _PAIR.findall(message)}
+        message = _message(record, str)
+        pairs = _PAIR.findall(message) if _is_ours(record) else []
+        fields: dict[str, str] = {key: _unquoted(value) for key, value in reversed(pairs)}
         fields.update(
             time=_timestamp(record),
             level=record.levelname,
@@ -55,6 +62,51 @@ class JsonFormatter(logging.Formatter):
         if record.exc_info:
             fields["exception"] = self.formatException(record.exc_info)
         return json.dumps(fields, sort_keys=True)
+
+
+def _is_ours(record: logging.LogRecord) -> bool:
+    return record.name.startswith(_OUR_LOGGERS) and not isinstance(record.args, Mapping)
+
+
+def _message(record: logging.LogRecord, protect: Callable[[str], str]) -> str:
+    """Returns the message in one line. `protect` is applied to each quoted string in an argument."""
+    message = record.getMessage()  # raises if the arguments do not fit
+    if not _is_ours(record):  # another library may have put a client's text anywhere
+        return protect(repr(message)) if "=" in message or not message.isprintable() else message
+    arguments = iter(record.args or ())
+
+    def filled(place: re.Match[str]) -> str:
+        if not place["format"]:
+            return "%"
+        argument = next(arguments)
+        text = place["format"] % (argument,)
+        if not place["sign"]:  # pairs that the caller has put together
+            return _QUOTED.sub(lambda quoted: protect(quoted[0]), text)
+        if _WORD.fullmatch(text) and text.isprintable():
+            return f"={text}"
+        is_repr = place["format"].endswith("r")
+        if is_repr and not isinstance(argument, str | bytes):
+            text = _QUOTED.sub(lambda quoted: protect(quoted[0]), text)
+            return f"={text!r}" if " " in text else f"={text}"
+        return f"={protect(text if is_repr and _QUOTED.fullmatch(text) else repr(text))}"
+
+    if record.args:
+        message = _PLACEHOLDER.sub(filled, str(record.msg))
+    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in message)
+
+
+def _hidden(quoted: str) -> str:
+    """grep and most readers of key=value would take an equals sign in a string for a field."""
+    return quoted.replace("=", "\\x3d")
+
+
+def _unquoted(value: str) -> str:
+    if value.startswith("b") or not _QUOTED.fullmatch(value):
+        return value
+    try:
+        return value[1:-1].encode("latin-1", "backslashreplace").decode("unicode_escape")
+    except UnicodeDecodeError:
+        return value
 
 
 class NonBlockingHandler(logging.StreamHandler[TextIO]):

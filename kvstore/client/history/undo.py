@@ -235,7 +235,7 @@ def _pin_steps(plan: Plan, seconds: int) -> Steps[None]:
     except (BadRequest, UpgradeNeeded, TooLarge) as error:  # too low a version, or too many pins
         if seconds:  # a repair that cannot be repeated is still better than none
             client_log().warning(
-                'event=history_not_pinned error="%s" remedy="keep the plan until it is done"', error
+                'event=history_not_pinned error=%r remedy="keep the plan until it is done"', str(error)
             )
 
 

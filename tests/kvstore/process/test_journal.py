@@ -35,15 +35,15 @@ def test_each_level_has_its_priority(capfd, monkeypatch):
 
 def test_all_lines_of_a_record_have_it(capfd, monkeypatch):
     journal = journal_at(capfd, monkeypatch)
-    log(logging.ERROR, "one\n<0>two", exc_info=(ValueError, ValueError("three"), None))
-    assert journal()[1:] == ["<3><0>two", "<3>ValueError: three"]
+    log(logging.ERROR, "one", exc_info=(ValueError, ValueError("two\n<0>three"), None))
+    assert journal()[1:] == ["<3>  ValueError: two", "<3>  <0>three"]
 
 
 def test_json_follows_the_mark_that_the_journal_takes_off(capfd, monkeypatch):
     journal = journal_at(capfd, monkeypatch)
     log(logging.WARNING, "one\ntwo", logs.JsonFormatter)
     [line] = journal()
-    assert json.loads(line.removeprefix("<4>"))["message"] == "one\ntwo" and line.startswith("<4>")
+    assert json.loads(line.removeprefix("<4>"))["message"] == "one\\ntwo" and line.startswith("<4>")
 
 
 def test_the_archiver_warns_and_a_command_fails(capfd, monkeypatch):
