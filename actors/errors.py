@@ -2,8 +2,22 @@
 
 from __future__ import annotations
 
+from typing import Any
 
-class MalformedFrame(Exception):
+
+class CopyableError(Exception):
+    """An error that keeps its fields and its message on the way to another process."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Lets pickle and copy pass by `__init__`, whose arguments are not those in `args`."""
+        state = self.__getstate__()
+        slots = state[1] if isinstance(state, tuple) else {}
+        return type(self).__new__, (type(self), *self.args), vars(self) | slots
+
+
+class MalformedFrame(CopyableError):
     """Bytes from outside are not a frame of this protocol. The sender is wrong, and the frame is dropped."""
 
     __slots__ = ("reason",)
@@ -13,7 +27,7 @@ class MalformedFrame(Exception):
         self.reason = reason
 
 
-class UnusableLibrary(Exception):
+class UnusableLibrary(CopyableError):
     """The installed libzmq has known security holes; the operator has to install a newer one."""
 
     __slots__ = ("installed", "needed")
@@ -24,7 +38,7 @@ class UnusableLibrary(Exception):
         self.needed = needed
 
 
-class LibraryCannotStart(Exception):
+class LibraryCannotStart(CopyableError):
     """The process has no room for the threads of libzmq; the operator has to raise a limit, or to wait."""
 
     __slots__ = ("reason",)
@@ -34,7 +48,7 @@ class LibraryCannotStart(Exception):
         self.reason = reason
 
 
-class NoEncryption(Exception):
+class NoEncryption(CopyableError):
     """The installed libzmq cannot encrypt; the operator has to install another build of it."""
 
     __slots__ = ("installed",)
@@ -47,7 +61,7 @@ class NoEncryption(Exception):
         self.installed = installed
 
 
-class EndpointUnusable(Exception):
+class EndpointUnusable(CopyableError):
     """No port can be opened, or peer connected to, at this endpoint. The configuration is wrong."""
 
     __slots__ = ("endpoint", "reason")

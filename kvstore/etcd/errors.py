@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvstore import client
+from kvstore.copyable_error import CopyableError
 from kvstore.etcd.proto.codec import Malformed
 from kvstore.protocol_codes import FULL_LEASE_TEXT, MANY_LEASES_TEXT
 
@@ -29,7 +30,7 @@ DATA_LOSS: Final = 15
 UNAUTHENTICATED: Final = 16
 
 
-class Refusal(Exception):
+class Refusal(CopyableError):
     """Ends a call with this gRPC status `code` and this `text`."""
 
     def __init__(self, code: int, text: str) -> None:

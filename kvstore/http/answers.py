@@ -20,6 +20,7 @@ from kvstore.client import (
     Unreachable,
     UserNotFound,
 )
+from kvstore.copyable_error import CopyableError
 from kvstore.protocol_codes import COMPACTED_TEXT
 from kvstore.recipes import NoSuchJob
 
@@ -29,7 +30,7 @@ Field = TypeVar("Field", str, int, bool)
 _KINDS: Final = {str: "text", int: "a whole number from 0 on", bool: "true or false"}
 
 
-class Refusal(Exception):
+class Refusal(CopyableError):
     """A request is not served. `reason` is for programs, and `details` are further fields of the answer."""
 
     def __init__(self, status: int, reason: str, text: str, **details: object) -> None:

@@ -26,6 +26,7 @@ import zmq
 from kvstore import protocol
 from kvstore.client.engine.credentials import encrypt
 from kvstore.client.engine.hosts import connect, numeric_endpoint
+from kvstore.copyable_error import CopyableError
 from kvstore.loadgen.status import node_statuses
 from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
 
@@ -67,7 +68,7 @@ _RETRIED: Final = frozenset(
 )
 
 
-class LoadRefused(Exception):
+class LoadRefused(CopyableError):
     """A setting's value is not what `expected` describes."""
 
     __slots__ = ("expected", "setting", "value")
@@ -79,7 +80,7 @@ class LoadRefused(Exception):
         self.expected = expected
 
 
-class LoadFailed(Exception):
+class LoadFailed(CopyableError):
     """The load did not begin: no node was reached, or the keys for it could not be written in time."""
 
     __slots__ = ("endpoints", "reason")

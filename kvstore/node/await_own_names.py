@@ -21,6 +21,7 @@ from actors.host_lookup import (
     is_own_address,
     network_interfaces,
 )
+from kvstore.copyable_error import CopyableError
 
 if TYPE_CHECKING:
     from kvstore.node.config.settings import NodeSettings
@@ -31,7 +32,7 @@ WAIT_SECONDS = 90.0  # for all names together; caches of Kubernetes keep an old 
 PAUSE_SECONDS = 0.25
 
 
-class OwnNameUnknown(Exception):
+class OwnNameUnknown(CopyableError):
     """The host of one of the program's own endpoints does not lead here. A later start may succeed."""
 
     __slots__ = ("endpoint",)

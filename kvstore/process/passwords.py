@@ -15,6 +15,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
+from kvstore.copyable_error import CopyableError
+
 Result = TypeVar("Result")
 
 COST: Final = 1 << 14, 8, 5  # n, r and p of scrypt, as OWASP advises for 16 MiB
@@ -28,7 +30,7 @@ _BCRYPT_SALT_END: Final = 29  # in a hash
 _MAX_MEMORY_BYTES: Final = 64 << 20
 
 
-class BcryptMissing(Exception):
+class BcryptMissing(CopyableError):
     def __init__(self) -> None:
         super().__init__(
             "this password comes from etcd, and the server lacks the package to check it. "

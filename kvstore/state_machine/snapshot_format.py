@@ -51,6 +51,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
+from kvstore.copyable_error import CopyableError
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, VALUE
 from kvstore.protocol.users import User, user_item
@@ -83,7 +84,7 @@ _OWNER: Final = -1  # the last field of a LeaseState and of a SessionState
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
-class CorruptState(Exception):
+class CorruptState(CopyableError):
     """The file is intact, but its content is not a state of this state machine."""
 
 

@@ -436,6 +436,8 @@ def _is_allowed(module: str, room: Room) -> bool:
     top = module.partition(".")[0]
     if top not in PACKAGES:
         return top in room.beyond
+    if module == "kvstore.copyable_error":  # it knows nothing, and is for all of the service
+        return any(ours.startswith("kvstore") for ours in room.ours)
     return any(
         module == ours or module.startswith(ours.removesuffix("*").rstrip(".") + ".")
         for ours in room.ours

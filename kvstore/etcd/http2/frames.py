@@ -5,6 +5,8 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 
+from kvstore.copyable_error import CopyableError
+
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEAD_BYTES = 9
 PRIORITY_BYTES = 5
@@ -52,7 +54,7 @@ class ErrorCode(IntEnum):
     HTTP_1_1_REQUIRED = 13
 
 
-class ConnectionFault(Exception):
+class ConnectionFault(CopyableError):
     """The peer broke a rule in a way that ends the connection."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
@@ -61,7 +63,7 @@ class ConnectionFault(Exception):
         self.reason = reason
 
 
-class StreamFault(Exception):
+class StreamFault(CopyableError):
     """The peer broke a rule in a way that ends one stream."""
 
     def __init__(self, code: ErrorCode) -> None:

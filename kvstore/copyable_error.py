@@ -1,0 +1,17 @@
+"""The base of the service's errors. May know nothing else, so that every folder can use it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+class CopyableError(Exception):
+    """An error that keeps its fields and its message on the way to another process."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Lets pickle and copy pass by `__init__`, whose arguments are not those in `args`."""
+        state = self.__getstate__()
+        slots = state[1] if isinstance(state, tuple) else {}
+        return type(self).__new__, (type(self), *self.args), vars(self) | slots
