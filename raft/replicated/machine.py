@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
-from zlib import crc32
 
 from raft.core.errors import Outdated, Unstorable
 from raft.replicated.calls import FORMAT, Calls
@@ -21,6 +20,8 @@ TRIAL_STEPS: Final = 4  # of a snapshot, after the first call of each command
 class ObjectMachine(Scanned):
     """Has a copy of the `first` state, so nobody else can reach its own."""
 
+    fingerprint_version = 7  # release 0.6 has a checksum of its places here
+
     def __init__(self, first: Replicated) -> None:
         if not isinstance(first, Replicated):
             raise TypeError(f"{first!r} is no object of a class that is derived from Replicated")
@@ -33,7 +34,17 @@ class ObjectMachine(Scanned):
         self.steps = len(self.first) // STEP_BYTES
         self.command_version = getattr(type(first), "command_version", 0)
         self.names = tuple(sorted(attributes))
+        self.places = self.values.places | {f"self.{name}" for name in self.names}
         self._tried: set[str] = {""}
+
+    @property
+    def all_current(self) -> bool:
+        """Set it once no member has release 0.6. Then values may get a form that 0.6 cannot read."""
+        return self.values.all_current
+
+    @all_current.setter
+    def all_current(self, is_so: bool) -> None:
+        self.values.all_current = is_so
 
     @property
     def fingerprint_version(self) -> int:
@@ -75,8 +86,13 @@ class ObjectMachine(Scanned):
     def writer(self) -> Writer:
         return Writer(self.values, self._content(), "self")
 
-    def scan(self) -> Iterator[int | None]:
-        for step, fingerprint in enumerate(self.values.scan(self._content(), "self")):
+    def scan(self, places: frozenset[str] | None = None) -> Iterator[int | None]:
+        """Leaves out each attribute and field that is in `self.places`, but not in `places`."""
+        left_out = frozenset() if places is None else self.places - places
+        attributes = {
+            name: each for name, each in self._content()[0].items() if f"self.{name}" not in left_out
+        }
+        for step, fingerprint in enumerate(self.values.scan([attributes], "self")):
             self.steps = max(self.steps, step) if fingerprint is None else step
             yield fingerprint
 

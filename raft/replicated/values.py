@@ -29,7 +29,9 @@ _SHORT_ARRAYS: Final = range(0x90, 0xA0)  # their first bytes, with which no str
 
 
 class Values:
-    """The built-in types and some of the user's. Of two with one name, the first counts. Never changes."""
+    """The built-in types and some of the user's. Of two with one name, the first counts."""
+
+    all_current = False  # True once no member has release 0.6, which reads only format 1
 
     def __init__(self, classes: Iterable[type] = ()) -> None:
         self.by_type = dict(BUILT_IN)
@@ -41,6 +43,12 @@ class Values:
             (str(kind.tag), *getattr(cls, "__dataclass_fields__", getattr(cls, "_fields", ())))
             for cls, kind in self.by_type.items()
         )
+        self.places = frozenset(f"{tag}.{name}" for tag, *names in self.shape for name in names)
+
+    def mark(self, result: Any) -> int:
+        """Returns 32 bits of a result. Raises Unstorable."""
+        *_, fingerprint = self.scan([result], "a result")
+        return (fingerprint or 0) & 0xFFFFFFFF
 
     def encode(self, items: list[Any], name: str) -> bytes:
         """Raises Unstorable, which calls the items `name`. A few atoms are simply one array."""
