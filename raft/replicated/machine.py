@@ -46,11 +46,6 @@ class ObjectMachine(Scanned):
     def all_current(self, is_so: bool) -> None:
         self.values.all_current = is_so
 
-    @property
-    def fingerprint_version(self) -> int:
-        """During an upgrade, an attribute or a field more makes equal states look different."""
-        return crc32(repr((FORMAT, self.command_version, self.names, self.values.shape)).encode())
-
     def apply(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
         return self.apply_some(first_index, bodies, is_time_up=lambda: False)
 
