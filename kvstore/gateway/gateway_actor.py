@@ -41,7 +41,7 @@ from kvstore.gateway.pending_requests import (
     PendingFrame,
     PendingFrames,
 )
-from kvstore.gateway.permission_queries import OPERATION, READS_ALL, Permissions
+from kvstore.gateway.permission_queries import OPERATION, Permissions
 from kvstore.gateway.refusals import (
     CATCHING_UP,
     CAUSES,
@@ -65,7 +65,7 @@ from kvstore.gateway.status_requests import StatusRequests
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
 from kvstore.protocol.command_decoding import NOT_RAISED_YET
 from kvstore.protocol.leases import OWNERLESS_GRANT
-from kvstore.protocol.snapshot_requests import Open, Purge, decode_snapshot_request
+from kvstore.protocol.snapshot_requests import decode_snapshot_request
 from kvstore.protocol.users import user_tag_and_body, user_tag_of_body
 from kvstore.protocol_codes import CHANNEL_BYTE, CLIENTS, USER_TAG
 from raft import Configuration
@@ -493,10 +493,8 @@ class GatewayActor(Actor):
             return
         if self._admit(frame, now, [body]):
             ticket = self._pending.add(frame)
-            # An open snapshot can be read without a leader. So this node judges by itself who may read it.
-            is_local = not isinstance(request, Open | Purge)
             begin = partial(self._snapshot_requests.ask, ticket, request, frame.caller.tenant.number)
-            self._permissions.ask(ticket, tag, READS_ALL, begin, is_local=is_local)
+            self._permissions.ask_for_snapshot(ticket, tag, request, begin)
 
     def _own_status(self) -> dict[str, object]:
         """Returns the gateway's fields of the status."""

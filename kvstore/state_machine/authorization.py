@@ -47,7 +47,7 @@ class Judge:
             codes.LEASE_KEEPALIVE: self._each_lease,
             codes.LEASE_TIME_TO_LIVE: self._time_to_live,
             codes.LEASE_OWNERS: self._owners,
-            codes.USAGE: self._usage,
+            codes.USAGE: self._children,
             codes.WITH_MESSAGE: lambda rights, _, command: self.judges[command[OPERATION]](
                 rights, *command[FIRST_ARGUMENT:]
             ),
@@ -119,9 +119,6 @@ class Judge:
 
     def _children(self, rights: Rights, path: bytes, *_: Any) -> str:
         return self._reading(rights, *below(normal_path(path)))
-
-    def _usage(self, rights: Rights, path: bytes, _: int) -> str:
-        return self._question(rights, READS, TREE, normal_path(path), b"")
 
     def _transaction(self, rights: Rights, transaction: Transaction) -> str:
         """Checks all compares and both branches, at every depth: the branch taken reveals the compares."""

@@ -21,8 +21,7 @@ from kvstore.protocol.key_paths import below
 from kvstore.protocol.leases import queue_of
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import Right
-from kvstore.protocol_codes import MAX_QUOTAS, OK, QUOTA_TEXT, READS, SPACE_EXCEEDED, TOO_LARGE, TREE
+from kvstore.protocol_codes import MAX_QUOTAS, OK, QUOTA_TEXT, SPACE_EXCEEDED, TOO_LARGE
 from kvstore.state_machine.rights import Rights, path_text
 from kvstore.store.quotas import Quota
 from kvstore.store.store import Store
@@ -148,7 +147,7 @@ def list_quotas(store: Store, rights: Rights | None) -> bytes:
     items, above = [], []
     for each in store.quotas.in_order():
         row = each.path, each.max_bytes, each.max_keys, each.size_bytes, each.keys, not each.uncounted_from
-        if rights is None or rights.operates or rights.may(Right(READS, TREE, each.path, b"")):
+        if rights is None or rights.operates or rights.reads.covers(*below(each.path)):
             items.append(row)
         elif rights.writes.has(each.path) or rights.writes.overlaps(*below(each.path)):
             above.append(row)

@@ -139,6 +139,7 @@ class Reads:
             protocol.LEASE_TIME_TO_LIVE: self._time_to_live,
             LEASE_OWNERS: self._owners,
             QUOTAS: self._quotas,
+            USAGE: self._usage,
             protocol.REMEMBERED: self._remembered,
             USERS: self._read_users,
             **of_history,
@@ -286,8 +287,11 @@ class Reads:
         width = len(self.store.quotas.by_path)
         return in_steps(lambda: (list_quotas(self.store, rights) for _ in range(1)), width, budget)
 
-    def _usage(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
-        return in_steps(lambda: usage_in_steps(lambda: self.store, self.counts, read), SLICE_KEYS, budget)
+    def _usage(
+        self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
+    ) -> bytes | LongAnswer:
+        steps = partial(usage_in_steps, lambda: self.store, self.counts, read, rights)
+        return in_steps(steps, SLICE_KEYS, budget)
 
     def _read_users(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None

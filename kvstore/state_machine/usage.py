@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator
+from functools import partial
 from operator import add
 from typing import Any, Final
 
@@ -17,6 +18,7 @@ from kvstore.protocol import OK, KeyValue
 from kvstore.protocol.key_paths import AFTER, SEPARATOR, below, normal_path
 from kvstore.protocol_codes import MAX_USAGE_CHILDREN
 from kvstore.state_machine.long_range_reads import PastCounts, range_in_steps
+from kvstore.state_machine.rights import Rights
 from kvstore.store.store import Store
 from kvstore.store.versions import key_of, records_bytes, value_of
 
@@ -24,19 +26,24 @@ _pack: Final[Callable[[Any], bytes]] = msgpack.Packer().pack
 
 
 def usage_in_steps(
-    store_of: Callable[[], Store], counts: PastCounts, read: list[Any]
+    store_of: Callable[[], Store], counts: PastCounts, read: list[Any], rights: Rights | None = None
 ) -> Iterator[bytes | None]:
-    """Yields None after each step but the last, and then the result of `read`, a checked USAGE."""
-    return range_in_steps(store_of, counts, [*read, b"", 0], _read_usage)
+    """Yields None after each step but the last, and then the result of `read`, a checked USAGE.
+
+    The path's own key counts only if the user may read it.
+    """
+    return range_in_steps(store_of, counts, [*read, b"", 0], partial(_read_usage, rights))
 
 
 def _read_usage(
-    store_of: Callable[[], Store], _: PastCounts, read: list[Any], revision: int
+    rights: Rights | None, store_of: Callable[[], Store], _: PastCounts, read: list[Any], revision: int
 ) -> Generator[None, None, bytes | None]:
     """Returns the result; None if the revision was compacted meanwhile."""
     _, asked_path, limit, _, _ = read
     path = normal_path(asked_path)
     own, _next = store_of().slice_as_of(path, b"", revision)
+    if rights is not None and not rights.reads.has(path):
+        own = []
     prefix, end = below(path)
     tally = _Tally(len(prefix), min(limit or MAX_USAGE_CHILDREN, MAX_USAGE_CHILDREN))
     start: bytes | None = prefix

@@ -54,6 +54,8 @@ def parse_users(text: str) -> list[FirstUser]:
             items = value if isinstance(value, list) else []
             if type(value) is not _KINDS.get(field) or not all(isinstance(each, str) for each in items):
                 raise ValueError(f"{name} cannot have {field}: {json.dumps(value)}")
+            if _LISTS.get(field) in ("read", "write") and "" in items:
+                raise ValueError(f"{name} has an empty path in {field}: write / for all paths")
         rights: Any = {_LISTS.get(field, field): value for field, value in given.items() if value}
         has_password, source = rights.pop("password", False), rights.pop("passwordSecret", "")
         users.append(FirstUser(name, rights, has_password or bool(source), source))

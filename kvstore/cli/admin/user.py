@@ -23,6 +23,7 @@ from kvstore.cli.params import NOT_NEGATIVE, Size
 from kvstore.durable_files import rename_durably
 from kvstore.errors import RequestFailed, UserExists, UserNotFound
 from kvstore.protocol.users import removed_user
+from kvstore.protocol_codes import READS
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Limits, User
@@ -117,10 +118,13 @@ def add(
     if name == ROOT:
         raise click.BadParameter(f"{ROOT} may do everything already, and `assent keys root` writes its key.")
     given = _rights(rights)
+    _warn_of_stars(rights)
     key = None if no_key or invocation.keys is None else _UserKey(name, path or _file_named(name), invocation)
     with invocation.client() as client:
         if key is not None:
             key.check(client, label)
+        for other in others:
+            client.users.show(other)  # so that a mistyped name fails before the first change
         _add_or_finish(client, name, label, given, others, key)
         for other in others:
             client.users.include(name, other)
@@ -232,7 +236,10 @@ def _read_password() -> str:
 def grant(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: Any) -> None:
     """Give a user more rights."""
     given = _some_rights(rights, others)
+    _warn_of_stars(rights)
     with ctx.obj.client() as client:
+        for other in others if given or len(others) > 1 else ():
+            client.users.show(other)  # so that a mistyped name fails before the first change
         if given:
             client.users.grant(name, **given)
         for other in others:
@@ -243,20 +250,47 @@ def grant(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: A
 @user.command("revoke")
 @click.argument("name")
 @_takes_rights
+@click.option("--keep-read", is_flag=True, help="Of --write and --write-prefix, take away only the writing.")
 @click.pass_context
-def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: Any) -> None:
-    """Take rights away from a user, named as they were given."""
+def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], keep_read: bool, **rights: Any) -> None:
+    """Take rights away from a user, named as they were given.
+
+    --write takes away the reading, too, unless you add --keep-read. If the user has a named right only
+    through another one, the command fails, and changes nothing.
+    """
+    from kvstore.cli.admin.kept_rights import is_given, sources_of, with_included, without
     from kvstore.client.ops.users import rights_of
     from kvstore.protocol.rights_in_words import right_text
 
-    given = _some_rights(rights, others)
+    taken = rights_of(_some_rights(rights, others))
+    if keep_read:
+        if rights["read"] or rights["read_prefix"] or not (rights["write"] or rights["write_prefix"]):
+            raise click.UsageError("--keep-read needs --write or --write-prefix, and no right to read.")
+        taken = [right._replace(allows=right.allows & ~READS) for right in taken]
     with ctx.obj.client() as client:
-        for right in rights_of(given):
+        users = {one.name: one for one in client.users.list().users}
+        one = users.get(name) or client.users.show(name)
+        left = with_included(without(one, taken, others), users)
+        kept = {right: sources for right in taken if (sources := sources_of(right, left))}
+        missed = [
+            f"`{right_text(right)}`: it has {kept[right]}" for right in kept if not is_given(right, one)
+        ]
+        missed += [
+            f"the rights of {each.name}: it has them through another user"
+            for each in left[1:]
+            if each.name in others and each.name not in one.includes
+        ]
+        if missed:
+            output.say(f"assent: nothing was changed, because {name} was not given {missed[0]}. Revoke that")
+            ctx.exit(exit_codes.REFUSED)
+        for right in taken:
             if not client.users.revoke(name, rights=[right]).changed:
                 _say_missing(f"{name} was not given `{right_text(right)}`, so it was not taken away")
         for other in others:
             if not client.users.exclude(name, other).changed:
                 _say_missing(f"{name} does not have the rights of {other}, so they were not taken away")
+        for right, sources in kept.items():
+            output.say(f"assent: beside `{right_text(right)}`, {name} has {sources}, and keeps that")
         _show(ctx.obj, client.users.show(name))
 
 
@@ -396,6 +430,12 @@ def _rights(options: dict[str, Any]) -> Rights:
     return rights
 
 
+def _warn_of_stars(options: dict[str, Any]) -> None:
+    for keys in (*options["read"], *options["write"], *options["read_prefix"], *options["write_prefix"]):
+        if "*" in keys:
+            output.say(f"assent: the * in {keys!r} stands only for itself. A right covers the keys below it")
+
+
 def _some_rights(options: dict[str, Any], others: tuple[str, ...]) -> Rights:
     rights = _rights(options)
     if not rights and not others:
@@ -482,6 +522,7 @@ def _show(
         parts = [f"{most} {what.replace('_', ' ')}" for what, most in limits._asdict().items() if most]
         rows.append(("limits", ", ".join(parts)))
     rows += [("key", f"{each.label} {each.number} {key_text(each.public_key)}") for each in one.keys]
+    rows += [("password", "is set")] if one.password else []
     rows += [("file", written.path)] if written is not None else []
     if invocation.write_out == "table":
         output.write_table(("USER", one.name), rows[1:])

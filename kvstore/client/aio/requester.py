@@ -177,7 +177,11 @@ class AsyncRequester:
     async def _pages_of(self, pager: Pager, timeout_seconds: Seconds | None) -> AsyncIterator[RangeResult]:
         """Asks for each page when its reader wants it."""
         while (call := pager.next_call()) is not None:
-            page: RangeResult = await self._ask(call, timeout_seconds)
+            try:
+                page: RangeResult = await self._ask(call, timeout_seconds)
+            except errors.PermissionDenied as refusal:
+                pager.skip(refusal)
+                continue
             pager.took(page)
             yield page
 

@@ -116,6 +116,11 @@ class Watch:
         # A batch without events comes after all events up to its revision, so these were taken.
         return first.revision - bool(first.events)
 
+    def leave_out_own_key(self) -> None:
+        """Narrows a tree to the keys below its path. Called while the watch is on no node."""
+        self.key, self.range_end = below(self.key)
+        self.topic = watch.stream_topic(self.key, self.range_end, is_full=self.is_full, is_tree=self.is_tree)
+
     def move_to(self, part: Part) -> None:
         """Maps the watched range into a part of the store. Called before the watch is started."""
         self.part = part

@@ -649,7 +649,12 @@ class Watches:
             answers, self._answers = self._answers, []
             self._asked -= len(answers)
             for watch, attempt, call in answers:
-                if watch.attempt == attempt and watch.phase is Phase.HISTORY:
+                is_denied = watch.attempt == attempt and isinstance(call.error, errors.PermissionDenied)
+                if is_denied and watch.is_tree and not watch.is_established:
+                    self._leave(watch)
+                    watch.leave_out_own_key()  # the user's right may be one to the prefix
+                    self._place(watch, now)
+                elif watch.attempt == attempt and watch.phase is Phase.HISTORY:
                     self._on_history(watch, call, now)
                 elif watch.attempt == attempt and watch.phase is Phase.SUBSCRIBING:
                     self._on_rights(watch, call)

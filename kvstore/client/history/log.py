@@ -26,7 +26,7 @@ from kvstore.client.history_results import (
 from kvstore.client.steps import Steps
 from kvstore.errors import PermissionDenied
 from kvstore.protocol import history
-from kvstore.protocol_codes import KEYS_ONLY
+from kvstore.protocol_codes import KEYS_ONLY, MAX_KEY_BYTES
 
 _KEYS_FOR_A_PAGE: Final = 32  # a page of the log takes about as long as this many questions about one key
 
@@ -57,6 +57,18 @@ def _decode_revision(result: list[Any]) -> Revision:
 
 
 def log_steps(
+    keys: Keys, since: When | None, until: When | None, user: str, limit: int, *, values: bool
+) -> Steps[Log]:
+    """Leaves out the own key of a path if the user may read only the keys below it."""
+    try:
+        return (yield from _log_steps(keys, since, until, user, limit, values=values))
+    except PermissionDenied:
+        if keys.match != "tree" or not 0 < len(keys.name) < MAX_KEY_BYTES:
+            raise
+    return (yield from _log_steps(Keys(keys.name + b"/", "prefix"), since, until, user, limit, values=values))
+
+
+def _log_steps(
     keys: Keys, since: When | None, until: When | None, user: str, limit: int, *, values: bool
 ) -> Steps[Log]:
     key, end, flags = keys.logged

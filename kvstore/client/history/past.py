@@ -19,7 +19,7 @@ from kvstore.client.ops.paging import Pager
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
-from kvstore.errors import Compacted
+from kvstore.errors import Compacted, PermissionDenied
 from kvstore.protocol import history
 from kvstore.protocol.key_paths import is_at_or_below
 
@@ -72,7 +72,11 @@ def records_steps(
     pager = Pager(keys.spans, "linearizable", limit=limit, revision=revision, keys_only=keys_only)
     records: list[KeyValue] = []
     while (call := pager.next_call()) is not None:
-        page: RangeResult = yield from read_past(call)
+        try:
+            page: RangeResult = yield from read_past(call)
+        except PermissionDenied as refusal:
+            pager.skip(refusal)
+            continue
         pager.took(page)
         records += page.items
     return records

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final, Unpack
 
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency, Selection, check_limit, range_call
+from kvstore.errors import PermissionDenied
+from kvstore.protocol.key_paths import below
 
 if TYPE_CHECKING:
     from kvstore.client.range_results import RangeResult
@@ -59,6 +61,13 @@ class Pager:
             uncounted=not self._is_first,
             **self._selection,
         )
+
+    def skip(self, refusal: PermissionDenied) -> None:
+        """Takes the refusal of next_call(). Leaves out the own key of a path, which a right to the keys
+        below it does not cover. Raises any other refusal."""
+        key, end = self._spans.popleft()
+        if end or list(self._spans) != [below(key)]:
+            raise refusal
 
     def took(self, page: RangeResult) -> None:
         """Takes the answer to next_call()."""

@@ -80,6 +80,15 @@ def _delete_at_once(spans: list[tuple[bytes, bytes]]) -> Call:
     return call
 
 
+def _is_seen(span: tuple[bytes, bytes]) -> Steps[bool]:
+    """Tells whether the key exists, and the user may read it."""
+    try:
+        found: RangeResult = yield kv.range_call(span, "linearizable", keys_only=True)
+    except errors.PermissionDenied:
+        return False
+    return bool(found.items)
+
+
 def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps[TreeDeleted]:
     """Deletes some ranges: all in one revision if they have few enough keys, otherwise in pieces as large as
     possible."""
@@ -89,6 +98,10 @@ def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps[TreeDeleted]:
             return at_once
         except errors.TooLarge:
             pass
+        except errors.PermissionDenied:
+            if (yield from _is_seen(spans[0])):
+                raise
+            spans = spans[1:]  # the user's right may be one to the prefix
     revision = deleted = pieces = 0
     for start, end in spans:
         cut = end

@@ -94,9 +94,14 @@ def rights_of(given: Rights) -> list[Right]:
 
 
 def _bare_paths(given: Rights) -> list[bytes]:
-    """Returns the paths that lack their first slash. Replaces iterators in `given`, which it uses up."""
+    """Returns the paths that lack their first slash. Replaces iterators in `given`, which it uses up.
+
+    Raises BadRequest for an empty path, which mostly comes from a variable that is not set.
+    """
     given["read"] = read = list(_several(given.get("read", ())))
     given["write"] = write = list(_several(given.get("write", ())))
+    if any(not to_bytes(path, "path") for path in (*read, *write)):
+        raise BadRequest("the path of a right is empty, and nothing was granted. Write / for all paths")
     return [bare_name(path) for path in (*read, *write)]
 
 

@@ -7,7 +7,7 @@ import { when, who } from "./moments.js";
 import { refusal, stale } from "./notices.js";
 import { revertButton, undoButton } from "./plans.js";
 import { ask, askEach } from "./server.js";
-import { may, onlyThese } from "./session.js";
+import { may, onlyThese, pathOfPlace } from "./session.js";
 import { addressOf, keyText, nameText, parseAddress, query, searchAddress } from "./text.js";
 
 const PERIOD_MS = 5000;
@@ -75,8 +75,11 @@ function render(own, answer, error) {
   const { deleted, user, all } = own.filter;
   const mayBeNewest = !deleted && !user && !answer.hidden;
   const none = `No ${user || answer.hidden ? "such " : ""}${deleted ? "deletion" : "change"} is known${go_on_at ? ` after revision ${go_on_at}` : ""}.`;
-  const place = ([key, isPath]) =>
-    make("li", {}, make("a", { href: isPath ? address(key, own.filter) : isPath === null ? addressOf(key) : searchAddress(key) }, keyText(key)));
+  const place = ([key, isPath]) => {
+    const path = pathOfPlace([key, isPath]);
+    const href = path !== null ? address(path, own.filter) : isPath === null ? addressOf(key) : searchAddress(key);
+    return make("li", {}, make("a", { href }, keyText(key)));
+  };
   if (places) {
     update(own.list, make("p", {}, onlyThese()), make("ul", { class: "names" }, places.map(place)));
     return;

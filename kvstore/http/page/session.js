@@ -61,10 +61,11 @@ export async function send(path, body) {
 
 /** A place is [path, true], [prefix, false], [start, false, end] or [key, null]. No list at all stands for every key. */
 function covers(places, key, { withBelow = false } = {}) {
+  const first = withBelow ? key.replace(/\/?$/, "/") : key; // commands leave out a path's own key if they must
   return !places || places.some(([place, isPath, end]) => {
-    if (end) return place <= key && (end === "\0" || (withBelow ? key.replace(/\/?$/, "0") <= end : key < end));
+    if (end) return place <= first && (end === "\0" || (withBelow ? key.replace(/\/?$/, "0") <= end : key < end));
     if (isPath === null) return key === place && !withBelow;
-    return isPath ? key === place || key.startsWith(place.replace(/\/?$/, "/")) : key.startsWith(place);
+    return isPath ? key === place || key.startsWith(place.replace(/\/?$/, "/")) : first.startsWith(place);
   });
 }
 
@@ -82,7 +83,13 @@ export const may = {
 /** The first path of a user who logged in and may not read everything. Otherwise empty. */
 export function homePath() {
   const places = session.user && !may.readPath("/") ? [...(session.writes ?? []), ...session.reads] : [];
-  return places.find(([path, isPath]) => isPath && may.readPath(path))?.[0] ?? "";
+  return places.map(pathOfPlace).find((path) => path && may.readPath(path)) ?? "";
+}
+
+/** The path that a place stands for, as the prefix "/a/" does for "/a". Otherwise null. */
+export function pathOfPlace([place, isPath, end]) {
+  if (isPath) return place;
+  return isPath === false && !end && /^\/.*[^/]\/$/s.test(place) ? place.slice(0, -1) : null;
 }
 
 /** The words before a list of places. */

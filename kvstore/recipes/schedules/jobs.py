@@ -18,7 +18,7 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.tree import tree_pager
 from kvstore.client.ops.txn import Operation
 from kvstore.client.steps import Steps
-from kvstore.errors import NotApplied
+from kvstore.errors import NotApplied, PermissionDenied
 from kvstore.recipes.recipe_base import Recipe, commit, pause_after
 from kvstore.recipes.schedules.cluster_clock import clock_of
 from kvstore.recipes.schedules.ending import end_runs
@@ -161,7 +161,11 @@ class Jobs(Recipe[Face]):
         pager = tree_pager(self._name, "linearizable", limit=0, revision=0, keys_only=True)
         paths = []
         while (call := pager.next_call()) is not None:
-            page = yield call
+            try:
+                page = yield call
+            except PermissionDenied as refusal:
+                pager.skip(refusal)
+                continue
             pager.took(page)
             paths += [item.key.removesuffix(STATE) for item in page.items if item.key.endswith(STATE)]
         paths.sort()

@@ -19,7 +19,6 @@ from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import CREATE_REVISION, FIRST_OPERAND, KEY, MOD_REVISION, VALUE, VERSION
 from kvstore.protocol.key_paths import below, is_at_or_below, normal_path
 from kvstore.protocol.revision_errors import compacted, future_revision
-from kvstore.protocol.users import Right
 from kvstore.protocol_codes import (
     BAD_REQUEST,
     DOUBT_TEXT,
@@ -27,7 +26,6 @@ from kvstore.protocol_codes import (
     MAX_RANGE_REPLY_BYTES,
     OK,
     READS,
-    TREE,
     TREE_ONLY,
 )
 from kvstore.state_machine.history.doubtful_times import doubt_about
@@ -326,4 +324,5 @@ def would_drop(past: Past, path: bytes, seconds: int, max_bytes: int) -> Iterato
 
 
 def _may_read(rights: Rights | None, path: bytes) -> bool:
-    return rights is None or rights.may(Right(READS, TREE, path, b""))
+    """The keys below the path suffice, as with a right to its prefix."""
+    return rights is None or rights.reads.covers(*below(path))

@@ -249,3 +249,49 @@ def test_a_password_is_stored_as_its_hash(cluster: Cluster) -> None:
     assert "the password is empty" in run(cluster, "password", "web", typed="\n", expect=2).stderr
     run(cluster, "password", "web", "--remove")
     assert cluster.log.machine.users.named("web")[0].password == b""
+
+
+def test_an_empty_path_or_a_mistyped_user_grants_nothing(cluster: Cluster) -> None:
+    for wrong in (["--write", ""], ["--rights-of", "nobody"]):
+        for words in (["add", "web"], ["grant", "somebody"]):
+            run(cluster, *words, "--read", "/app", *wrong, expect=exit_codes.REFUSED)
+    assert run(cluster, "list").stdout == "somebody\tnothing\t-\n" and os.listdir() == ["root.key"]
+    assert "stands only for itself" in run(cluster, "grant", "somebody", "--write", "/a/*").stderr
+
+
+@pytest.mark.parametrize(
+    ("given", "taken"),
+    [
+        ("--write /a", "--write /a/x"),
+        ("--write /a/x", "--read /a"),
+        ("--write-prefix /p/", "--write /p/"),
+        ("--admin", "--operate"),
+        ("--rights-of somebody", "--read /shared"),
+    ],
+)
+def test_a_revoke_that_would_leave_the_right_changes_nothing(
+    cluster: Cluster, given: str, taken: str
+) -> None:
+    run(cluster, "grant", "somebody", "--read", "/shared")
+    run(cluster, "add", "web", "--read", "/other", *given.split())
+    before = rights(cluster, "web")
+    told = run(cluster, "revoke", "web", "--read", "/other", *taken.split(), expect=exit_codes.REFUSED)
+    assert "nothing was changed" in told.stderr and rights(cluster, "web") == before
+
+
+def test_a_right_that_another_one_covers_goes_with_a_warning(cluster: Cluster) -> None:
+    run(cluster, "add", "web", "--write", "/a", "--write", "/a/x")
+    assert "has `write /a`, and keeps that" in run(cluster, "revoke", "web", "--write", "/a/x").stderr
+    assert rights(cluster, "web") == ["write /a"]
+
+
+def test_a_writer_becomes_a_reader_in_one_step(cluster: Cluster) -> None:
+    run(cluster, "add", "web", "--write", "/d")
+    for _ in range(2):
+        run(cluster, "revoke", "web", "--write", "/d", "--keep-read")
+        assert rights(cluster, "web") == ["read /d"]
+
+
+def test_a_password_is_shown_to_exist(cluster: Cluster) -> None:
+    cluster.users.set_password("somebody", "scrypt:1:1:1:c2FsdA==:aGFzaA==")
+    assert "password\tis set" in run(cluster, "show", "somebody").stdout

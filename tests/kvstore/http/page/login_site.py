@@ -25,6 +25,7 @@ USERS = {
     "ann": {"write": "/shop"},
     "bob": {"write": "/shop"},
     "reader": {"read": "/shop"},
+    "pia": {"write_prefix": "/shop/"},
     "olga": {"write_prefix": "", "operate": True, "admin": True},
 }
 
