@@ -347,9 +347,15 @@ class _Store:
         key, reader = asked.key("key"), PastReader(self._client, reading)
         tree_revision = await reader.revision(asked.key("at"), key, "key")
         revision = asked.number("revision") or tree_revision
-        page, below = await asyncio.gather(
-            reader.range(one_key(key), revision=revision), _count_below(reader, key, tree_revision)
-        )
+        try:
+            page, below = await asyncio.gather(
+                reader.range(one_key(key), revision=revision), _count_below(reader, key, tree_revision)
+            )
+        except PermissionDenied:
+            with suppress(PermissionDenied, TooLarge):  # the user's right may be one to the prefix
+                rest = await reader.range(key_prefix(key + b"/"), revision=tree_revision, count_only=True)
+                return {"record": None, "below": rest.count, "is_hidden": True}
+            raise
         if not page.items:
             return {"record": None, "below": below}
         shown = await shown_record(reader, page.items[0], is_whole=bool(asked.number("whole")))

@@ -40,7 +40,7 @@ def run(site, user, line, text=None):
         ("export /a/", "second", b"second"),
         ("export /a/ --rev {first}", "first", b"second"),
         ("tree /a/ --values", "second", b"second"),
-        ("du /a/", "10\t1\t/a\n", b"second"),
+        ("du /a/", "10\t1\ttotal", b"second"),
         ("log /a/ --patch", "second", b"second"),
         ("diff /a/ --from {first}", "second", b"second"),
         ("jobs list /a/", "", b"second"),

@@ -81,6 +81,7 @@ export class KeyView {
     this.#answer = answer;
     this.#isPast = this.#revision !== "" || this.#at !== "";
     this.#render();
+    if (answer.is_hidden) return;
     const newest = answer.record?.revision ?? 0;
     const isNew = !this.#isPast && newest !== this.#history.newest;
     const isFirst = this.#history.newest < 0;
@@ -136,7 +137,7 @@ export class KeyView {
       this.#isPast ? this.#actionsOnPast(record, below) : this.#actions(record, below),
       record && (record.is_purged ? make("p", {}, "This value was purged.") : this.#value(record)),
       record && !record.is_purged && this.#difference(record),
-      this.#pastVersions(record));
+      this.#answer.is_hidden ? this.#linkToChanges() : this.#pastVersions(record));
   }
 
   /** The names of the path, each with a link. */
@@ -203,7 +204,8 @@ export class KeyView {
 
   #absence(below) {
     const now = this.#history.versions[0]?.is_delete ? "This key was deleted. " : "This key has no value. ";
-    const text = this.#isPast ? "This key did not exist then. " : now;
+    const known = this.#isPast ? "This key did not exist then. " : now;
+    const text = this.#answer.is_hidden ? "You may read only the keys below this path. " : known;
     return make("p", {}, text, below > 0 && [this.#linkBelow(below), " below it."]);
   }
 

@@ -6,7 +6,7 @@ import { make, update } from "./elements.js";
 import { count } from "./format.js";
 import { refusal } from "./notices.js";
 import { ask } from "./server.js";
-import { onlyThese } from "./session.js";
+import { onlyThese, pathOfPlace } from "./session.js";
 import { addressOf, encode, keyText, nameText, query, searchAddress } from "./text.js";
 
 /** The names below a path, or the keys that no path leads to. */
@@ -93,7 +93,10 @@ function folderOf(path, at) {
       return { name, key, label: nameText(name), address, hasValue, folder: name && hasChildren ? folderOf(key, at) : null };
     });
     // What this page may read, if that is not everything, or the paths that reach further back.
-    for (const [key, isPath] of places) {
+    for (const each of places) {
+      const own = pathOfPlace(each);
+      const [key, isPath] = own === null ? each : [own, true];
+      if (entries.some((entry) => entry.key === key)) continue;
       const address = isPath === false ? searchAddress(key, at) : addressOf(key, { at });
       entries.push({ name: key, key, label: keyText(key), address, folder: isPath ? folderOf(key, at) : null });
     }

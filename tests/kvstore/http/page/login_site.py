@@ -25,7 +25,7 @@ USERS = {
     "ann": {"write": "/shop"},
     "bob": {"write": "/shop"},
     "reader": {"read": "/shop"},
-    "pia": {"write_prefix": "/shop/"},
+    "pia": {"write_prefix": "/stall/"},
     "olga": {"write_prefix": "", "operate": True, "admin": True},
 }
 

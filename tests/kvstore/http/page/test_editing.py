@@ -382,3 +382,23 @@ def test_an_operator_ends_a_lease_frees_a_lock_controls_a_job_and_sets_limits(si
     person.press("Enter")
     assert "write /shop" in person.sees("Leases: 7", "[data-key=bob]")
     assert root.users.limits()["bob"].leases == 7 and person.faults() == []
+
+
+def test_a_user_with_a_prefix_uses_the_parts_for_paths(site, person):
+    site.root.put("/stall", "not-for-pia")
+    site.root.put("/stall/pias/price", "1")
+    person.arrive(site, "pia")
+    person.sees("pias", "main")
+    for part, words in (("Changes", "/stall/pias/price"), ("Space", "pias/")):
+        person.click(part, "nav")
+        assert "may not" not in person.sees(words, "main")
+    person.go("jobs/stall")
+    assert "may not" not in person.sees("below another path", "main")
+    person.go("changes/")
+    person.click("/stall/", "main")
+    assert "not-for-pia" not in person.sees("/stall/pias/price", "main")
+    person.go("keys/stall")
+    person.sees("pias", "main")
+    person.click("Delete the path")
+    assert "not-for-pia" not in person.sees("/stall/pias/price")
+    person.press("Escape")
