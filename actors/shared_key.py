@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
+import errno
+import logging
 import os
 import re
 import secrets
+import stat
 import tempfile
 from pathlib import Path
 
@@ -17,6 +21,14 @@ from actors.connection_permissions import EVERYTHING, KEY_BYTES, Extent, KeyPair
 _HEAD = b"assent-replica-key-1:"  # with the number of the format
 _CONTENT = re.compile(_HEAD + rb"([0-9a-f]{64})\s*")
 _REMEDY = "Copy the file of the other replicas, or make the first one with raft.replica.make_key_file(path)"
+_FORBID = "every user of this machine can read the secret: forbid that with `chmod o-r`"
+_OF_SERVICE = re.compile(rb"^kind\s*=\s*.(cluster|client|encryption)", re.MULTILINE)
+# The content of a key file of either kind, the secret alone, or the beginning of the content in Base64.
+_MAY_BE_SECRET = re.compile(
+    r"assent-replica-key-\d+:|\n|secret\s*=|^\W*[0-9a-fA-F]{64}\W*$|YXNzZW50LXJlcGxpY2Et"
+)
+
+log = logging.getLogger("actors")
 
 
 def make_key_file(path: Path | str) -> None:
@@ -34,20 +46,34 @@ def make_key_file(path: Path | str) -> None:
         os.close(descriptor)
 
 
+def _read_secret(path: Path | str) -> bytes:
+    """No error shows the content of a file, even if that was given in place of its name."""
+    try:
+        with open(path, "rb") as file:
+            data, mode = file.read(4096), os.fstat(file.fileno()).st_mode
+    except OSError as error:
+        number, reason = error.errno, error.strerror  # its own text has the name
+    else:
+        if found := _CONTENT.fullmatch(data.removeprefix(codecs.BOM_UTF8)):
+            if mode & stat.S_IROTH:
+                log.warning("event=key_file_readable file=%r remedy=%r", str(path), _FORBID)
+            return bytes.fromhex(found[1].decode())
+        what = ", but one of the service, as `assent keys` makes them" if _OF_SERVICE.search(data) else ""
+        raise ValueError(f"{path} is not a key file of replicas{what}. {_REMEDY}")
+    if _MAY_BE_SECRET.search(str(path)):
+        raise OSError(number, "a key file is needed: give its name, not what is in it")
+    if number == errno.ENOENT:
+        raise FileNotFoundError(number, f"there is no key file {path}. {_REMEDY}")
+    raise OSError(number, reason, str(path))
+
+
 class SharedKey:
     """A Guard. Both ends of each connection prove that they have the secret."""
 
     def __init__(self, path: Path | str) -> None:
         """Raises OSError if the file cannot be read, and ValueError if it has no key."""
         sockets.require_encryption()
-        try:
-            with open(path, "rb") as file:
-                found = _CONTENT.fullmatch(file.read(1024))
-        except FileNotFoundError as error:
-            raise FileNotFoundError(error.errno, f"there is no key file {path}. {_REMEDY}") from None
-        if found is None:
-            raise ValueError(f"{path} is not a key file of replicas. {_REMEDY}")
-        secret = bytes.fromhex(found[1].decode())
+        secret = _read_secret(path)
         self.pair = KeyPair(z85.decode(zmq.curve_public(z85.encode(secret))), secret)
         self.peer_keys = (self.pair.public,)
 

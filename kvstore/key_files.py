@@ -207,6 +207,9 @@ def read_encryption_key(path: Place) -> bytes:
 
 
 def _table(path: Place, data: bytes) -> dict[str, Any]:
+    if data.removeprefix(b"\xef\xbb\xbf").startswith(b"assent-replica-key-"):
+        reason = "is a key file of the library `raft`. `assent keys new` makes the keys of the service"
+        raise KeyFileUnusable(path, reason)
     # Python's errors carry the whole text, so they must not become the context of another error.
     try:
         return tomllib.loads(data.decode("utf-8-sig"))  # some editors write a byte order mark
