@@ -5,29 +5,49 @@ The client library is imported only when a command asks for a client.
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import TYPE_CHECKING, BinaryIO, Protocol, TypeAlias
 
 import click
 from click.core import ParameterSource
 
 from kvstore import default_endpoints
+from kvstore.protocol_codes import MAX_BODY_BYTES
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, Client
     from kvstore.key_files import ClientKeys
 
 _NAME_CHARACTERS = 80
+_PIECE_BYTES = 1 << 20
 
 
-def read_standard_input() -> bytes:
+def read_standard_input(most_bytes: int = MAX_BODY_BYTES) -> bytes:
     if sys.stdin is None:
         raise click.UsageError("standard input is closed")
-    return sys.stdin.buffer.read()
+    return read_at_most(sys.stdin.buffer, most_bytes, "standard input")
+
+
+def read_at_most(file: BinaryIO, most_bytes: int, name: str) -> bytes:
+    """Reads to the end. Raises TooLarge at the limit, because an input may have no end."""
+    from kvstore.errors import TooLarge
+
+    data = io.BytesIO()
+    try:
+        while piece := file.read(_PIECE_BYTES):
+            data.write(piece)
+            if data.tell() > most_bytes:
+                raise TooLarge(f"{name} has more than {most_bytes} bytes, which is the limit")
+            if len(piece) < _PIECE_BYTES:
+                break  # a terminal would ask for its end again
+        return data.getvalue()
+    except MemoryError:
+        raise TooLarge(f"{name} does not fit into the memory of this process") from None
 
 
 def client_name() -> str:

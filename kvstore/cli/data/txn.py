@@ -6,6 +6,7 @@ look like those of put, get and del. This module knows the blocking client and h
 
 from __future__ import annotations
 
+import io
 import os
 import shlex
 from typing import TYPE_CHECKING, Any, cast
@@ -16,8 +17,9 @@ from kvstore.cli import output
 from kvstore.cli.data.kv import item_json, key_bytes
 from kvstore.cli.exit_codes import BadKey
 from kvstore.cli.moments import MESSAGE
-from kvstore.cli.options import Invocation
+from kvstore.cli.options import Invocation, read_at_most
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
+from kvstore.protocol_codes import MAX_BODY_BYTES
 
 if TYPE_CHECKING:
     from kvstore.client import Compare, KeyValue, Operation, TxnResult
@@ -75,7 +77,8 @@ def txn(
     if ctx.args:
         raise click.UsageError(f"unexpected {ctx.args[0]!r}: put quotes around each COMPARE and OPERATION")
     statements = {"when": list(when), "then": list(then), "else": list(otherwise)}
-    for line in file or ():
+    # Quotes, escapes and comments make a file longer than its request.
+    for line in io.BytesIO(read_at_most(file, 16 * MAX_BODY_BYTES, "the file") if file else b""):
         _sort_in(statements, os.fsdecode(line).strip())
     if not any(statements.values()):
         raise click.UsageError("nothing to do: give --when, --then, --else or --file")

@@ -43,6 +43,11 @@ def items_of_dump(tree: Any, prefix: str) -> tuple[str, list[Item]] | None:
     return None
 
 
+def count_flagged(tree: Any) -> int:
+    """Counts the keys in a dump of Consul that have flags, for which the store has no place."""
+    return sum(bool(row.get("flags") or row.get("Flags")) for row in tree) if isinstance(tree, list) else 0
+
+
 def _is_of_etcd(tree: Any) -> bool:
     if not isinstance(tree, dict) or "header" not in tree:
         return False
@@ -99,7 +104,7 @@ def _decoded(text: Any, where: Any) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError, TypeError):
-        raise TreeError(str(where), f"{text!r} is not Base64") from None
+        raise TreeError(str(where), "it is not Base64") from None
 
 
 def _below(root: bytes, pairs: list[tuple[bytes, bytes]]) -> list[Item]:

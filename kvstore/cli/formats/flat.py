@@ -1,7 +1,8 @@
 """Reads and writes .env, .properties and INI files: names and values, and in INI one level of tables.
 
 Programs differ in how they read these files. A line that they read in several ways is refused, and the
-message says how to write it. What is written is read back and compared, so that no value changes.
+message says how to write it. What is written is read back and compared, so that no value changes. No
+message shows a line or a value, which may be a secret.
 """
 
 from __future__ import annotations
@@ -23,7 +24,14 @@ _ODD_BEGINNING = re.compile(r"[\[{}<\"';]|//|-(?:\s|$)")
 
 # A line of a .env file: its value as it is written.
 _ENV_VALUE = re.compile(r"[^=]*=\s*(?P<value>.*)", re.DOTALL)
-_ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+# bash refuses or overwrites these. Some it evaluates as arithmetic, which can run a command.
+_OF_BASH = re.compile(
+    r"_|BASH(?:OPTS|PID|_(?:ALIASES|ARG[CV]|CMDS|COMMAND|LINENO|MONOSECONDS|SOURCE|SUBSHELL|VERSINFO))|DIRSTACK"
+    r"|EPOCH(?:REALTIME|SECONDS)|E?UID|FUNCNAME|GROUPS|HISTCMD|LINENO|MAILCHECK|OPTIND|PIPESTATUS|PPID|S?RANDOM"
+    r"|SECONDS|SHELLOPTS"
+)
+_EXPANDED_BY_DOTENV = re.compile(r"\$\{[^}:]*(?::-[^}]*)?\}")  # also within single quotes
 _NAME_IN_ENV = re.compile(r"[\w./-]+")  # more lenient: some files use names such as paths
 _VARIABLE = re.compile(r"\$[{(A-Za-z_]|`")
 # In double quotes, \n, \", \\ and \$ are the only escapes that nearly all programs agree on.
@@ -125,13 +133,13 @@ def _parse_env(text: str, *, expand: bool = False) -> dict[str, str]:
         blank_lines = read[: len(read) - len(read.lstrip())].count("\n")
         line, written = f"line {binding.original.line + blank_lines}", read.strip("\n")
         if binding.error:
-            raise TreeError(line, f"{written.strip()!r} is not NAME=VALUE")
+            raise TreeError(line, "it is not NAME=VALUE, or a quote is not closed")
         if binding.key is None:
             continue
         if binding.value is None:
-            raise TreeError(line, f"{binding.key} has no value: write {binding.key}= for an empty one")
+            raise TreeError(line, "it has no value: write NAME= for an empty one")
         if not _NAME_IN_ENV.fullmatch(binding.key):
-            raise TreeError(line, f"{binding.key!r} is no name: is this another format?")
+            raise TreeError(line, "what stands before = is no name: is this another format?")
         value = binding.value
         if found := _ENV_VALUE.fullmatch(written):
             _check_env_value(found["value"], line, expand=expand)
@@ -148,10 +156,10 @@ def _check_env_value(written: str, line: str, *, expand: bool) -> None:
         if re.search(r"\\[\\']", written):
             raise TreeError(line, r"programs differ about \\ and \' in single quotes: use double quotes")
         return
-    if not expand and (reference := REFERENCE.search(written)):
+    if not expand and REFERENCE.search(written):
         raise TreeError(
             line,
-            f"does {reference[0]} stand for another value of the file? Then use --expand. If $ is part of "
+            "does what follows $ stand for another value of the file? Then use --expand. If $ is part of "
             "the value, put the value in single quotes",
         )
     if _VARIABLE.search(REFERENCE.sub("", written)):
@@ -173,15 +181,21 @@ def _dump_env(table: dict[str, str]) -> str:
     for name in table:
         if not _ENV_NAME.fullmatch(name):
             raise TreeError(name, f"is not the name of an environment variable; {_OTHERS}")
-    return "".join(f"{name}={_env_value(value)}\n" for name, value in table.items())
+        if _OF_BASH.fullmatch(name):
+            raise TreeError(name, f"is a variable that bash keeps for itself; {_OTHERS}")
+    return "".join(f"{name}={_env_value(name, value)}\n" for name, value in table.items())
 
 
-def _env_value(value: str) -> str:
+def _env_value(name: str, value: str) -> str:
+    """Writes a value so that both bash and python-dotenv read it unchanged."""
     if _NEEDS_NO_QUOTES.fullmatch(value):
         return value
-    if "'" not in value and "\\" not in value:
-        return f"'{value}'"  # all readers agree on these
-    return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    if not (_EXPANDED_BY_DOTENV.search(value) or value.endswith("\\") or "\0" in value):
+        if "'" not in value and "\\\\" not in value:
+            return f"'{value}'"
+        if "$" not in value and "`" not in value:
+            return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    raise TreeError(name, f"cannot be written as env and read back by both bash and python-dotenv; {_OTHERS}")
 
 
 # ---- Java's properties ----
@@ -213,11 +227,10 @@ def _check_property(written: str, line: str, *, is_below: bool) -> None:
     """
     found = _PROPERTY.fullmatch(written)
     assert found is not None, written
-    name_and_value = written.strip()
-    if name_and_value.startswith("["):
-        raise TreeError(line, f"is {name_and_value!r} the name of a section? Then use --format ini")
+    if written.lstrip().startswith("["):
+        raise TreeError(line, "is it the name of a section? Then use --format ini")
     if not found["sign"]:
-        raise TreeError(line, f"{name_and_value!r} is not NAME=VALUE")
+        raise TreeError(line, "it is not NAME=VALUE")
     if is_below and written[0] in " \t":
         raise TreeError(line, "is it indented as in YAML? Then use --format yaml, or else remove the spaces")
     value = found["value"]
@@ -277,11 +290,11 @@ def _read_ini(text: str, multiline: bool) -> dict[str, dict[str, str]]:
     except configparser.ParsingError as error:
         number = error.errors[0][0] - 1
         line = text.split("\n")[number - 1]
-        problem = f"{line!r} is neither a [section] nor NAME=VALUE"
+        problem = "it is neither a [section] nor NAME=VALUE"
         if line[:1].isspace() and not multiline:
             problem += ". If it continues a value, use --multiline"
         elif _FLAG.fullmatch(line):
-            problem += f". If it switches something on, write {line.strip()}=1"
+            problem += ". If it switches something on, write NAME=1"
         raise TreeError(f"line {number}", problem) from None
     except (configparser.DuplicateSectionError, configparser.DuplicateOptionError) as error:
         problem = error.message.partition("]: ")[2].replace(f" in section {_NO_SECTION!r}", "")
@@ -291,8 +304,7 @@ def _read_ini(text: str, multiline: bool) -> dict[str, dict[str, str]]:
         for name, value in table.items():
             if name.startswith("["):
                 number = next(n for n, line in enumerate(text.split("\n"), 1) if name in line)
-                line = text.split("\n")[number - 1].strip()
-                raise TreeError(f"line {number}", f"{line!r} is more than a [section]")
+                raise TreeError(f"line {number}", "it is more than a [section]")
             if "\n" in value and not multiline:
                 raise TreeError(name if section == _NO_SECTION else f"[{section}] {name}", _INDENTED)
     return tables

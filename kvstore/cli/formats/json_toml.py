@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import tomllib
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
@@ -94,8 +95,7 @@ def _table(given: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     pairs = list(given)
     table = dict(pairs)
     if len(table) != len(pairs):
-        names = [name for name, _value in pairs]
-        twice = next(name for name in names if names.count(name) > 1)
+        twice = next(name for name, count in Counter(name for name, _value in pairs).items() if count > 1)
         raise TreeError(WHOLE_FILE, f"the name {twice!r} occurs twice in one table")
     return table
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from textwrap import shorten
 from typing import Any
 
 import yaml
@@ -113,8 +112,7 @@ def _missing_space(node: yaml.Node) -> str:
 def _problem_of_single(root: yaml.Node) -> str:
     if _LOOKS_LIKE_A_NAME.match(root.value):
         return _missing_space(root)
-    written = shorten(root.value, 60, placeholder="…")
-    return f"it is only a text, {written!r}, and no table. Put the text in quotes to store it as a value"
+    return "it is only a text, and no table. Put the text in quotes to store it as a value"
 
 
 class _Reader:
@@ -163,7 +161,7 @@ class _Reader:
         if node.tag == _PLAIN + "bool":
             value = yaml.SafeLoader.bool_values.get(text.lower())
             if value is None:
-                raise _at(node, f"{text!r} is no boolean")
+                raise _at(node, "the value is no boolean")
             return Typed("true" if value else "false", "boolean", text)
         if node.tag in _KINDS:
             return Typed(text, _KINDS[node.tag])

@@ -270,6 +270,8 @@ def export_prefix(
             pairs = [(item.key, item.value) for item in items]
             if format_name == "env":
                 pairs = _as_variables(pairs, root + b"/")
+                for name in filter(chooses_code, (key.removeprefix(root + b"/") for key, _value in pairs)):
+                    output.say(f"the file sets {os.fsdecode(name)}, which decides what code a program runs")
             data = registry.dump(rebuild(pairs, prefix), format_name)
     output.write_lines(data)
 
@@ -283,8 +285,6 @@ def _as_variables(items: list[Item], root: bytes) -> list[Item]:
         names = variable_names(keys, root)
     except BadKey as error:
         raise TreeError("the tree", str(error).removeprefix("bad key: ")) from None
-    for name in filter(chooses_code, names):
-        output.say(f"the file sets {name.decode()}, which decides what code a program runs")
     return [(root + name, value) for name, (_key, value) in zip(names, items)]
 
 

@@ -15,15 +15,17 @@ import click
 
 from kvstore.cli import output
 from kvstore.cli.formats import registry
-from kvstore.cli.formats.dumps import items_of_dump
+from kvstore.cli.formats.dumps import count_flagged, items_of_dump
 from kvstore.cli.formats.own import own_dump
 from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, normal_prefix
 from kvstore.cli.formats.types import notes_on_types
-from kvstore.cli.options import read_standard_input
+from kvstore.cli.options import read_at_most, read_standard_input
 from kvstore.cli.progress import Progress
 from kvstore.errors import TreeError
 from kvstore.plain_text import decode
 from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
+
+_MAX_FILE_BYTES = 1 << 30
 
 
 class Reading(NamedTuple):
@@ -80,6 +82,8 @@ def _items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
     if dump is not None:
         store, items = dump
         output.say(f"{file} is a dump of {store}: its keys and values are stored below {prefix}")
+        if flagged := count_flagged(tree):
+            output.say(f"the flags of {output.counted(flagged, 'key')} are left out: a key here has none")
         return items
     if slashes is None and _may_be_paths(tree):
         example = next(iter(tree))
@@ -128,7 +132,10 @@ def _may_be_paths(tree: Tree) -> TypeGuard[dict[str, Tree]]:
 
 def _read(file: str) -> bytes:
     try:
-        return read_standard_input() if file == "-" else Path(file).read_bytes()
+        if file == "-":
+            return read_standard_input(_MAX_FILE_BYTES)
+        with Path(file).open("rb") as opened:
+            return read_at_most(opened, _MAX_FILE_BYTES, file)
     except OSError as error:
         raise TreeError(file, error.strerror or str(error)) from None
 

@@ -178,8 +178,8 @@ def test_what_is_no_settings_file_is_named(data: bytes, said: str) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("Service unavailable, try again later", "only a text, 'Service unavailable, try again later'"),
-        ("404", "only a text, '404', and no table. Put the text in quotes to store it"),
+        ("Service unavailable, try again later", "only a text, and no table"),
+        ("404", "only a text, and no table. Put the text in quotes to store it"),
         ("a:1", "write a space after the colon"),
         ("# a: 1", "it is empty"),
         ("---", "it is empty"),

@@ -261,7 +261,7 @@ def test_a_path_may_lack_its_slash_where_nothing_else_is_meant(cluster: FakeClus
 
 @pytest.mark.parametrize(
     ("name", "text", "said"),
-    [("a.json", "{", "a.json: not JSON: "), ("b.env", "\nA", "b.env: line 2: A has no value")],
+    [("a.json", "{", "a.json: not JSON: "), ("b.env", "\nA", "b.env: line 2: it has no value")],
 )
 def test_a_file_that_cannot_be_read_is_named(
     cluster: FakeCluster, tmp_path: Path, name: str, text: str, said: str

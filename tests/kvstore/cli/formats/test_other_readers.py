@@ -1,0 +1,115 @@
+"""An export is read back equal by bash and python-dotenv, or refused by name. No error shows a value."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import subprocess
+
+import pytest
+from dotenv import dotenv_values
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from kvstore.cli.formats.dumps import count_flagged, items_of_dump
+from kvstore.cli.formats.registry import dump, parse
+from kvstore.cli.formats.tree import encode_value
+from kvstore.cli.options import read_at_most
+from kvstore.errors import TooLarge, TreeError
+
+PARTS = [
+    *"'\"\\$`{}[]()!~#=:- \t\n\r\0n5*;&ü\x85\u2028",
+    "${HOME}",
+    "$[V0]",
+    "$(touch ran)",
+    "\\\\",
+    "x[$(touch ran)]",
+]
+VALUES = st.lists(st.sampled_from(PARTS) | st.characters(), max_size=5).map("".join)
+
+
+def run_bash(script, folder):
+    environment = {"PATH": os.environ["PATH"], "HOME": "/home", "LC_ALL": "C.UTF-8"}
+    return subprocess.run(
+        ["bash", "-c", script], cwd=folder, env=environment, capture_output=True, timeout=60
+    )
+
+
+def check_readers(table, folder):
+    """Returns the names that were written."""
+    written = {}
+    for name, value in table.items():
+        try:
+            dump({name: value}, "env")
+            written[name] = encode_value(value)
+        except TreeError as error:
+            assert error.where == name
+    (folder / "a.env").write_bytes(dump({name: table[name] for name in written}, "env"))
+    shown = "".join(f'; printf "%s\\0" "${name}"' for name in written)
+    done = run_bash(f". ./a.env{shown}", folder)
+    assert dict(zip(written, done.stdout.decode().split("\0"))) == written and not done.stderr
+    assert dotenv_values(folder / "a.env") == written and os.listdir(folder) == ["a.env"]
+    return written
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.lists(VALUES, min_size=10, max_size=20))
+@example(["x[$(touch ran)]", "it's $5", "pa'$$word", "a\\b$1", "it's $[V0]", "${HOME}", "a'\\", "it's"])
+def test_bash_and_dotenv_read_any_value_that_is_written(tmp_path_factory, values):
+    folder = tmp_path_factory.getbasetemp() / "readers"
+    folder.mkdir(exist_ok=True)
+    check_readers({f"V{number}": value for number, value in enumerate(values)}, folder)
+
+
+def test_everyday_values_are_written(tmp_path):
+    table = {"A": "it's", "B": "pa$$word", "C": "C:\\new", "D": "two\nlines", "E": '{"a": "b"}', "F": ""}
+    assert len(check_readers(table, tmp_path)) == len(table)
+
+
+def test_no_name_that_bash_knows_changes_its_value_or_runs_it(tmp_path):
+    names = run_bash("true; compgen -v", tmp_path).stdout.decode().split()
+    table = dict.fromkeys([*names, "a-b", "a.b"], "x[$(>ran)]")
+    table.pop("LC_ALL")  # bash warns of a locale that does not exist
+    table.pop("BASH_COMPAT", None)
+    assert "HOME" in check_readers(table, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("format_name", "text"),
+    [
+        ("env", 'PASSWORD="hunter2\n'),
+        ("env", "A=1\nhunter2\n"),
+        ("env", "hunter2+x==\n"),
+        ("env", "PASSWORD=a$hunter2\n"),
+        ("env", "PASSWORD=hunter2\u200b\n"),
+        ("properties", "password hunter2\n"),
+        ("ini", "[db]\npassword hunter2\n"),
+        ("ini", "[db]\nhunter2\n"),
+        ("yaml", "hunter2\n"),
+        ("yaml", 'password: "hunter2\n'),
+        ("toml", 'password = "hunter2\n'),
+        ("json", '{"password": "hunter2}'),
+        ("json", '[{"key": "password", "flags": 0, "value": "hunter2!"}]'),
+    ],
+)
+def test_an_error_shows_no_value(format_name, text):
+    with pytest.raises(TreeError) as raised:
+        items_of_dump(parse(text, format_name), "/p")
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_name_that_occurs_twice_is_found_in_a_large_table():
+    text = json.dumps(dict.fromkeys(map(str, range(200_000)), 1))[:-1] + ', "199999": 2}'
+    with pytest.raises(TreeError, match="'199999' occurs twice"):
+        parse(text, "json")
+
+
+def test_the_flags_of_consul_are_counted():
+    assert count_flagged([{"key": "a", "flags": 0}, {"key": "b", "flags": 42}]) == 1
+
+
+def test_an_input_is_read_only_up_to_its_limit():
+    assert read_at_most(io.BytesIO(bytes(3 << 20)), 3 << 20, "it") == bytes(3 << 20)
+    with open("/dev/zero", "rb") as endless, pytest.raises(TooLarge, match="more than 5000000 bytes"):
+        read_at_most(endless, 5_000_000, "it")
