@@ -82,6 +82,8 @@ def test_every_file_keeps_the_rules(path: Path) -> None:
     code = source(path)
     if path == Path("assentd/__init__.py"):  # it hands on these names, and would need a second list of them
         code = re.sub(r"from (kvstore\.(?:client|recipes)) import \*", r"import \1", code)
+    if path == Path("tests/project/test_errors_travel.py"):  # it loads only what it has just pickled itself
+        code = code.replace("import pickle\n", "\n")
     if path == Path("kvstore/protocol/__init__.py"):  # the same holds for the numbers of the protocol
         code = code.replace("from kvstore.protocol_codes import *", "import kvstore.protocol_codes")
     assert list(broken_rules(path, code)) == []
