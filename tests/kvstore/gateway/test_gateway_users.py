@@ -12,7 +12,7 @@ from kvstore.gateway.admission.lease_renewals import GATHER_SECONDS
 from kvstore.gateway.allowed_public_keys import ANSWER_SECONDS, PAUSE_SECONDS, KeyInDoubt, KnownKeys
 from kvstore.gateway.audit import PERIOD_SECONDS
 from kvstore.gateway.permission_queries import OPERATION, READS_ALL
-from kvstore.protocol import put_body, remembered_body
+from kvstore.protocol import put_body, remembered_body, snapshot_requests
 from kvstore.protocol.admin import AddMember, Initialise, ListMembers, MoveLeader, encode_admin
 from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.leases import grant_body, keepalive_body, ownerless_grant_body
@@ -167,13 +167,19 @@ def test_a_snapshot_is_for_users_who_may_read_everything() -> None:
     node = Node()
     node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(Open(bytes(16))))
     question = node.sent(Read)
+    assert question.bodies == [user_tag_of(WEB) + may_body(OPERATION)]  # which is enough to have it taken
+    node.around.tell(Applied([(question.tickets[0], 0, 1, DENIED)]), actor="applier")
+    question = node.sent(Read)
     assert question.bodies == [user_tag_of(WEB) + may_body(READS_ALL)]
     node.around.tell(Applied([(question.tickets[0], 0, 1, OK)]), actor="applier")
     assert node.sent(OpenSnapshot) == OpenSnapshot(question.tickets[0], bytes(16))
     node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(Close(bytes(16))))
-    question = node.sent(LocalRead)  # also without a leader
-    node.around.tell(Applied([(question.tickets[0], 0, 1, DENIED)]), actor="applier")
+    for _ in (OPERATION, READS_ALL):
+        question = node.sent(LocalRead)  # also without a leader
+        node.around.tell(Applied([(question.tickets[0], 0, 1, DENIED)]), actor="applier")
     assert node.around.take(CloseSnapshot) == []
+    node.ask(WEB, protocol.SNAPSHOT, encode_snapshot_request(snapshot_requests.Read(bytes(16), 0)))
+    assert node.sent(LocalRead).bodies == [user_tag_of(WEB) + may_body(READS_ALL)]
 
 
 def test_the_guard_is_told_which_keys_are_known() -> None:
