@@ -155,7 +155,8 @@ def test_each_request_beside_the_log_is_refused_to_a_bare_socket(world: World) -
         snapshot_requests.Read(NONCE, 0),
         snapshot_requests.Close(NONCE),
     ):
-        rows.append((protocol.SNAPSHOT, snapshot_requests.encode_snapshot_request(request), ADMIN))
+        allowed = ADMIN if isinstance(request, snapshot_requests.Read) else OPERATORS
+        rows.append((protocol.SNAPSHOT, snapshot_requests.encode_snapshot_request(request), allowed))
     rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.LIST), OPERATORS))
     rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.PATHS), ADMIN))
     for kind, body, allowed in rows:

@@ -71,5 +71,5 @@ def test_a_watch_lasts_as_long_as_the_right_to_it(tmp_path):
         write_client_keys(tmp_path / "web.key", keys)
         refused = refused_on_the_command_line(cluster.endpoints, tmp_path / "web.key")
         assert (refused.returncode, refused.stdout) == (exit_codes.REFUSED, "")
-        assert "web may not read /b: it may read /other" in refused.stderr
+        assert 'web may not read all that begins with "/b/": it may read /other' in refused.stderr
         assert subscribe_to_everything(cluster.watch_endpoints["n1"], keys) == CLUSTER_TOPIC

@@ -25,6 +25,7 @@ from kvstore.errors import (
     NoLeader,
     NotLeader,
     Overloaded,
+    PermissionDenied,
     SnapshotGone,
     Unreachable,
 )
@@ -158,6 +159,9 @@ def save_steps(
         if checksum != opened.checksum or contents is None:
             raise SnapshotDamaged(endpoint, "the checksum of the whole is wrong")
     except (SnapshotDamaged, SnapshotBroken, SnapshotOfLaterVersion):
+        raise
+    except PermissionDenied:  # an operator may have it taken, but not read it
+        yield from _close(endpoint, nonce)
         raise
     except AssentError as error:
         raise SnapshotBroken(endpoint, read_bytes, opened.size_bytes, error) from error

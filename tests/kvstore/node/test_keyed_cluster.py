@@ -75,7 +75,7 @@ def test_every_request_about_members_needs_the_right_to_operate(cluster: MemoryC
         assert found == {"web": True, "other": True, "operator": not may_operate}, request
 
 
-def test_every_request_for_a_snapshot_needs_to_read_everything(cluster: MemoryCluster) -> None:
+def test_every_request_for_the_content_of_a_snapshot_needs_to_read_everything(cluster: MemoryCluster) -> None:
     nonce = b"of the snapshot."
     requests = (
         snapshot_requests.Open(nonce),
@@ -90,7 +90,10 @@ def test_every_request_for_a_snapshot_needs_to_read_everything(cluster: MemoryCl
     )
     for request in requests:
         body = snapshot_requests.encode_snapshot_request(request)
-        for key, may in ((WEB, False), (OPERATOR, False), (OTHER, True)):
+        is_upkeep = isinstance(
+            request, snapshot_requests.Open | snapshot_requests.Close | snapshot_requests.Purge
+        )
+        for key, may in ((WEB, False), (OPERATOR, is_upkeep), (OTHER, True)):
             is_denied = codes_of(leader_of(cluster, key), protocol.SNAPSHOT, body) == [
                 protocol_codes.PERMISSION_DENIED
             ]
