@@ -149,6 +149,14 @@ class Divergence:
         self.has_news = False
         return b"".join([_PAIR.pack(index, fingerprint) for index, fingerprint in self._own])
 
+    def agreed_index(self, node_id: NodeId) -> Index:
+        """Returns the highest index at which a quorum has this node's fingerprint, or 0."""
+        for index, own in sorted(self._own, reverse=True):
+            agreeing = [each for each, heard in self._heard.items() if heard.get(index) == own]
+            if self._configuration.has_quorum([node_id, *agreeing]):
+                return index
+        return 0
+
     def _compare(self, node_id: NodeId, index: Index, own: int, theirs: int) -> None:
         if own == theirs:
             self.suspects.pop(node_id, None)

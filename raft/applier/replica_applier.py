@@ -108,13 +108,13 @@ class ReplicaApplier(ApplierActor):
     def _apply(self, message: Committed) -> bool:
         if self._is_held():
             return False
-        if not self._queue.done:  # no snapshot is taken within a message, so the sessions may run ahead
+        # No snapshot is taken within a message, so the sessions may run ahead.
+        if self._unwrapped is None or self._unwrapped.first_index != message.first_index:
             unwrap = self._sessions.unwrap
             bodies = [unwrap(index, body) for index, body in enumerate(message.bodies, message.first_index)]
             self._unwrapped = replace(message, bodies=bodies)
             if None in bodies:
                 self._follow_session()
-        assert self._unwrapped is not None
         return super()._apply(self._unwrapped)
 
     def _apply_some(self, first_index: int, bodies: list[bytes | None]) -> list[bytes | None]:

@@ -99,6 +99,10 @@ class SnapshotExchange:
         """Whether commands have to wait for the rest of a snapshot."""
         return self.holds_commands and self._slices is not None
 
+    @property
+    def is_sending(self) -> bool:
+        return self._slices is not None
+
     def stop_sending(self) -> None:
         self._slices = None
 

@@ -171,6 +171,11 @@ class DataDirectory:
         """Return the fence, which tells whether the node may use its state. Its applier owns it."""
         return FileFence(self.path, self._files)
 
+    @property
+    def files(self) -> Files:
+        """The file system, on which `path` leads to this very directory."""
+        return self._files
+
     def forget_members(self) -> None:
         """Remember durably that this node waits to be added to the cluster, and did not begin with it."""
         self.founding = self.founding._replace(members={})

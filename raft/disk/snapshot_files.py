@@ -494,6 +494,23 @@ class SnapshotDirectory:
             return True
         return False
 
+    def indexes(self) -> list[Index]:
+        """Those of all snapshot files, oldest first."""
+        return [place[0] for place in map(place_of, self._names()) if place is not None]
+
+    def remove_after(self, index: Index) -> None:
+        """Remove the later snapshots, unless the one at `index` is damaged. Open ones can still be read."""
+        disk, paths = self._disk, dict(zip(self.indexes(), map(self._directory.joinpath, self._names())))
+        if index:
+            try:
+                with closing(SnapshotReader(paths[index], FailStop(disk.files), self._cluster_id)) as reader:
+                    reader.verify()
+            except StorageError:
+                return
+        for path in (path for each, path in paths.items() if each > index):
+            disk.call(path, disk.files.unlink, path)
+        disk.call(self._directory, disk.files.fsync_directory, self._directory)
+
     def close(self) -> None:
         self.abandon()
         for reader in self._readers.values():

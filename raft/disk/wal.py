@@ -108,6 +108,7 @@ class WriteAheadLog(BaseStorage):
         self._state = HardState()  # the latest; its term and vote are in a record
         self._commit_unwritten = False  # its commit index is not written, and waits for the next record
         self._last_index: Index = 0
+        self._base_index: Index = 0  # a snapshot has replaced the entries up to here
         # Of each segment, in order: its sequence, and the index of the first entry written to it.
         self._segments: deque[tuple[int, Index]] = deque()
         self._places = EntryPlaces()
@@ -170,7 +171,7 @@ class WriteAheadLog(BaseStorage):
             self._descriptor = recovery.descriptor
         replay, segment_count = recovery.replay, len(recovery.segments)
         self._segments, self._sequence = recovery.segments, reader.header.sequence
-        self._places = replay.places
+        self._places, self._base_index = replay.places, replay.base_index
         self._write_on(reader.writer(), reader.header.filled_bytes)
         if self._capacity - reader.end < self._first_fill_bytes:
             self._preallocation.fill(self._first_fill_bytes)  # the segment is full soon, and no turn may wait
@@ -360,6 +361,19 @@ class WriteAheadLog(BaseStorage):
         self._release_copies()
         return self._deletion.step()
 
+    def starts(self) -> list[Index]:
+        """Return the indexes of the snapshots from which this log goes on, and 0 if it has all entries."""
+        least_index = max(self._base_index, self._segments[0][1] - 1)
+        return [index for index in (0, *self._snapshots.indexes()) if index >= least_index]
+
+    def go_back(self, index: Index) -> None:
+        """Let the next load() go on from the newest of the starts() up to `index`, if there is one.
+
+        Compact nothing afterwards.
+        """
+        if earlier := [each for each in self.starts() if each <= index]:
+            self._snapshots.remove_after(earlier[-1])
+
     def _release_copies(self) -> None:
         """Delete the copies of unfinished writes whose segments are gone, or they would fill the disk."""
         disk, directory = self._disk, self._directory
@@ -372,7 +386,7 @@ class WriteAheadLog(BaseStorage):
     def _mark(self, index: Index, term: Term, *, replaces_log: bool) -> None:
         self._add(RecordType.SNAPSHOT_MARK, (encode_mark(index, term, replaces_log=replaces_log), 0))
         if replaces_log:
-            self._last_index = index
+            self._last_index = self._base_index = index
         self._flush()
 
     def close(self) -> None:

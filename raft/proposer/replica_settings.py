@@ -29,6 +29,8 @@ class ReplicaSettings:
     # The size limit of one command. An entry that no frame can carry would block all later ones.
     max_command_bytes: int = 4 << 20
     raft: RaftConfig = field(default_factory=RaftConfig)
+    # For a class with a large state: a forked child reads it for snapshots and comparisons, so no call waits.
+    forks: bool = False
 
     def __post_init__(self) -> None:
         limit = self.max_command_bytes

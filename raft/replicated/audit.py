@@ -45,14 +45,14 @@ class AuditedMachine(ObjectMachine):
         self._shape = crc32(repr(self.values.shape).encode())  # a rehearsed upgrade may have two
         self._compare(0, b"", self._marks())
 
-    def run(self, index: int, body: bytes) -> bytes:
+    def run(self, index: int, body: bytes) -> tuple[bytes, bytes]:
         is_due = index % (1 << (4 * self.steps).bit_length()) == 0  # a large state is read less often
         if is_due and index in self._ledger:
             self._disturb()
-        _, answer = self.calls.run(self.state, body, is_command=True)
+        _, answer, mark = self.calls.run(self.state, body, is_command=True)
         result = self.values.decode(answer)[:2]  # of an exception, only the type counts
         self._compare(index, body, (self._marks() if is_due else {}) | {"its result": self._mark(result)})
-        return answer
+        return answer, mark
 
     def query(self, bodies: Sequence[bytes]) -> list[bytes]:
         before, answers = self._marks(), []
@@ -129,4 +129,4 @@ def _main() -> None:
         vars(state).update(*ObjectMachine(state).values.decode(first))
     machine = AuditedMachine(state, dict(rows), Random(0))
     for index, (body, _) in rows[1:]:
-        machine.run(index, body)
+        machine.apply(index, [body])

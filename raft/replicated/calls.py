@@ -7,13 +7,16 @@ A call is `[FORMAT, name, count, *positional arguments, keyword, value, …]`. A
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Hashable, Mapping
 from contextlib import suppress
 from functools import cached_property
-from traceback import walk_tb
+from traceback import clear_frames, walk_tb
 from typing import Any, Final
+from zlib import crc32
 
 from raft.core.errors import Outdated, Unstorable
+from raft.guard.machine import NOTHING, SHORTAGE, mark_of
 from raft.replicated.kinds import ATOMS, flat, paired
 from raft.replicated.methods import Method, Replicated
 from raft.replicated.values import Values
@@ -50,14 +53,18 @@ class Calls:
                 raise Unstorable(f"{name}() was not called: an argument cannot be read back") from error
         return body
 
-    def run(self, state: Replicated, body: bytes, *, is_command: bool) -> tuple[str, bytes]:
-        """Returns the name of the method and its outcome. Raises Outdated."""
+    def run(self, state: Replicated, body: bytes, *, is_command: bool) -> tuple[str, bytes, bytes]:
+        """Returns the name of the method, its outcome, and a command's mark. Raises Outdated."""
         try:
             form, name, count, *rest = self.values.decode(body)
             args, kwargs = (rest, {}) if count == len(rest) else (rest[:count], paired(rest[count:]))
             method = self.methods.get(name) if form == FORMAT else None
         except (ValueError, TypeError):
-            return "", self.failure(ValueError("these bytes are no call. Use the methods of the class"))
+            return (
+                "",
+                self.failure(ValueError("these bytes are no call. Use the methods of the class")),
+                NOTHING,
+            )
         if method is None or method.is_command is not is_command:
             raise Outdated(f"the method {name}()")
         if mismatch := method.mismatch(count, *kwargs):
@@ -65,24 +72,39 @@ class Calls:
         try:
             result = method.function(state, *args, **kwargs)
             if result is None:
-                return name, _NONE
-            return name, self.values.encode([result], f"{name}() has run, but its result")
-        except MemoryError:
-            raise  # the other replicas may have had enough
+                return name, _NONE, NOTHING
+            answer = self.values.encode([result], f"{name}() has run, but its result")
+            if not is_command:
+                return name, answer, NOTHING
+            return name, answer, mark_of(crc32(answer) if type(result) in ATOMS else self.values.mark(result))
         except BaseException as error:  # even sys.exit() must not end all replicas, at each of their starts
-            if isinstance(error, KeyboardInterrupt):
-                raise
-            return name, self.failure(error)
+            if isinstance(error, KeyboardInterrupt) and threading.current_thread() is threading.main_thread():
+                raise  # somebody interrupts a rehearsal
+            clear_frames(error.__traceback__)  # their variables may fill the memory
+            # Its text may have an address, or the words of one release of Python. So only its type counts.
+            is_short = isinstance(error, MemoryError | RecursionError)
+            mark = SHORTAGE if is_short else mark_of(crc32(type(error).__name__.encode()))
+            return name, self.failure(error), mark
+
+    def name_of(self, body: bytes) -> str:
+        """Returns the name of the method in a call that has run."""
+        try:
+            return str(self.values.decode(body)[1])
+        except (ValueError, TypeError, LookupError, MemoryError):
+            return "?"
 
     def failure(self, error: BaseException) -> bytes:
+        """Never raises, whatever the exception does when it is looked at."""
         cls, place = type(error), ""
         self._errors[cls.__module__, cls.__qualname__] = cls
-        for frame, line in walk_tb(error.__traceback__):
-            place = f"{frame.f_code.co_filename}, line {line}"
-        names = [name for name in (*vars(error), *getattr(cls, "__slots__", ())) if hasattr(error, name)]
-        attributes = {name: self._or_text(getattr(error, name)) for name in names}
-        items = [cls.__module__, cls.__qualname__, place, tuple(map(self._or_text, error.args)), attributes]
-        return self.values.encode(items, "an exception")
+        with suppress(BaseException):
+            for frame, line in walk_tb(error.__traceback__):
+                place = f"{frame.f_code.co_filename}, line {line}"
+            names = [name for name in (*vars(error), *getattr(cls, "__slots__", ())) if hasattr(error, name)]
+            attributes = {name: self._or_text(getattr(error, name)) for name in names}
+            args = tuple(map(self._or_text, error.args))
+            return self.values.encode([cls.__module__, cls.__qualname__, place, args, attributes], "an error")
+        return self.values.encode([str(cls.__module__), cls.__qualname__, place, (), {}], "an error")
 
     def _or_text(self, value: object) -> object:
         with suppress(Unstorable):

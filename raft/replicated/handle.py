@@ -9,8 +9,9 @@ from functools import wraps
 from pathlib import Path
 from typing import Any, Self, TypeVar, cast
 
+from raft.proposer.command_api import GRACE_SECONDS
 from raft.proposer.commands_in_flight import Command, Query
-from raft.replica import GRACE_SECONDS, Replica
+from raft.replica import Replica
 from raft.replicated.calls import Calls
 from raft.replicated.machine import ObjectMachine
 from raft.replicated.methods import Replicated

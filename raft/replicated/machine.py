@@ -4,20 +4,23 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from contextvars import Context
 from itertools import islice
 from typing import Any, Final
 
 from raft.core.errors import Outdated, Unstorable
+from raft.guard.machine import NOTHING, SHORTAGE, Guarded
 from raft.replicated.calls import FORMAT, Calls
 from raft.replicated.methods import Replicated
 from raft.replicated.values import STEP_BYTES, Reader, Writer
-from raft.state_machine import Restorer, Scanned
+from raft.state_machine import Restorer
 
 SNAPSHOT_HEAD: Final = b"ASSENTOB%c" % FORMAT
 TRIAL_STEPS: Final = 4  # of a snapshot, after the first call of each command
 
 
-class ObjectMachine(Scanned):
+class ObjectMachine(Guarded):
     """Has a copy of the `first` state, so nobody else can reach its own."""
 
     fingerprint_version = 7  # release 0.6 has a checksum of its places here
@@ -30,12 +33,20 @@ class ObjectMachine(Scanned):
         attributes = {name: each for name, each in vars(first).items() if name != "__orig_class__"}
         self.first = self.values.encode([attributes], "self")
         self.state = object.__new__(type(first))
-        vars(self.state).update(*self.values.decode(self.first))
-        self.steps = len(self.first) // STEP_BYTES
+        self.reset()
         self.command_version = getattr(type(first), "command_version", 0)
         self.names = tuple(sorted(attributes))
         self.places = self.values.places | {f"self.{name}" for name in self.names}
         self._tried: set[str] = {""}
+        # Methods see no variable of the thread that happens to run them, such as its rounding of decimals.
+        self._context = Context()
+
+    def reset(self) -> None:
+        object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
+        self.steps = len(self.first) // STEP_BYTES
+
+    def describe(self, body: bytes) -> str:
+        return f"{type(self.state).__name__}.{self.calls.name_of(body)}()"
 
     @property
     def all_current(self) -> bool:
@@ -47,33 +58,45 @@ class ObjectMachine(Scanned):
         self.values.all_current = is_so
 
     def apply(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
-        return self.apply_some(first_index, bodies, is_time_up=lambda: False)
+        answers: list[bytes | None] = []
+        while (done := len(answers)) < len(bodies):
+            answers += self.apply_some(first_index + done, bodies[done:], is_time_up=lambda: False)
+        return answers
 
     def apply_some(
         self, first_index: int, bodies: Sequence[bytes | None], *, is_time_up: Callable[[], bool]
     ) -> list[bytes | None]:
-        answers = []
+        return self._context.run(self._apply_some, first_index, bodies, is_time_up)
+
+    def _apply_some(
+        self, first_index: int, bodies: Sequence[bytes | None], is_time_up: Callable[[], bool]
+    ) -> list[bytes | None]:
+        answers: list[bytes | None] = []
+        marks = self.marks = []
         for index, body in enumerate(bodies, first_index):
-            answers.append(None if body is None else self.run(index, body))
-            if is_time_up():
+            answer, mark = (None, NOTHING) if body is None else self.run(index, body)
+            answers.append(answer)
+            marks.append(mark)
+            if mark is SHORTAGE or is_time_up():
                 break
         return answers
 
-    def run(self, index: int, body: bytes) -> bytes:
-        name, answer = self.calls.run(self.state, body, is_command=True)
+    def run(self, index: int, body: bytes) -> tuple[bytes, bytes]:
+        """Returns the outcome of a command, and its mark."""
+        name, answer, mark = self.calls.run(self.state, body, is_command=True)
         if name not in self._tried:
             self._tried.add(name)
             try:
-                deque(islice(self.writer().slices(), TRIAL_STEPS), maxlen=0)
+                with suppress(MemoryError):  # a snapshot reports it
+                    deque(islice(self.writer().slices(), TRIAL_STEPS), maxlen=0)
             except Unstorable as error:
-                return self.calls.failure(
-                    Unstorable(f"{name}() has run. But since this or an earlier command, {error}")
-                )
-        return answer
+                refusal = Unstorable(f"{name}() has run. But since this or an earlier command, {error}")
+                return self.calls.failure(refusal), mark
+        return answer, mark
 
     def query(self, bodies: Sequence[bytes]) -> list[bytes]:
-        outcomes = [self.calls.run(self.state, body, is_command=False) for body in bodies]
-        return [answer for _, answer in outcomes]
+        run = self._context.run
+        return [run(self.calls.run, self.state, body, is_command=False)[1] for body in bodies]
 
     def _content(self) -> list[Any]:
         return [dict(sorted(vars(self.state).items())), self.names]

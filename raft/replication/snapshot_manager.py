@@ -88,6 +88,9 @@ class SnapshotManager:
         self._is_fenced = False  # this node neither takes nor sends snapshots any more
         self._low_space = LowSpacePolicy(core)
         self._low_load = LowLoadPolicy()
+        self.is_paused = False  # the schedule takes none; clients and a lack of room still do
+        self.is_wanted = False  # the applier wants one before the schedule does
+        self.kept: Callable[[], frozenset[Index]] = frozenset  # these stay on the disk, with their log
         self.due_at = inf  # when on_time() has something to do
         self.exports = SnapshotExports(
             core,
@@ -106,10 +109,14 @@ class SnapshotManager:
         self.exports.begin_purges()
         self._was_requested = self.exports.wants_snapshot() and snapshots.may_take()
         if self._was_requested or (
-            (snapshots.is_due(is_load_low=is_load_low) or self._is_repair_due())
-            and not self._low_space.is_hopeless()
+            (self._is_scheduled(is_load_low) or self._is_repair_due()) and not self._low_space.is_hopeless()
         ):
             self._begin()
+
+    def _is_scheduled(self, is_load_low: bool) -> bool:
+        snapshots = self._core.snapshots
+        is_wanted = self.is_wanted and self._core.delivered_index > snapshots.index and snapshots.may_take()
+        return not self.is_paused and (is_wanted or snapshots.is_due(is_load_low=is_load_low))
 
     def _is_repair_due(self) -> bool:
         """Whether a new snapshot would replace files that were found damaged, at the start or since."""
@@ -274,7 +281,8 @@ class SnapshotManager:
         if core.log.give_up(COMPACTION_STEP_ENTRIES) or core.log.snapshot_index < goal:
             self._wake(now)
             return
-        if self._storage.compact(core.log.snapshot_index, self._in_use()):
+        kept = self.kept()
+        if self._storage.compact(min({core.log.snapshot_index, *kept}), self._in_use() | kept):
             self._wake(now)  # the space of large files is freed step by step
         else:
             self._compact_to = 0
@@ -287,6 +295,11 @@ class SnapshotManager:
         self._compact_to = self._core.snapshots.index
         if self.due_at == inf:
             self.due_at = 0.0
+
+    def free_kept(self) -> None:
+        """`kept` may have let go of a snapshot."""
+        if not self._is_fenced:
+            self._begin_compaction()
 
     def _in_use(self) -> frozenset[Index]:
         return self._core.snapshots.in_use(self._core.progress) | self.exports.in_use()

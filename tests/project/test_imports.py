@@ -92,6 +92,8 @@ TABLE = {
     "raft/applier/sessions.py": Room(
         ("actors", "raft.core", *RAFT_INTERFACES, *RAFT_MESSAGES), PURE | {"msgpack"}
     ),
+    "raft/guard": Room(("actors", "raft.*"), ACTOR | {"msgpack", "pathlib"}),
+    "raft/guard/child.py": Room(("raft.core",), PURE | {"fcntl", "gc", "os", "signal"}),
     "raft/proposer": Room(
         ("actors", "raft.core", "raft.proposer", "raft.changes", "raft.fence_mark", *RAFT_MESSAGES), ACTOR
     ),
@@ -107,8 +109,9 @@ TABLE = {
     ),
     "raft/message_tags.py": Room(("actors", "raft.core", *RAFT_MESSAGES)),
     "raft/election_timer_actor.py": Room(("actors", "raft.core", *RAFT_MESSAGES), ACTOR | {"random"}),
-    # Where all of raft meets: threads, chance and the machine's clock come in here, and nowhere else.
+    # Where all of raft meets: threads, chance and the machine's clock come in here.
     "raft/replica.py": Room(("actors", "raft.*"), ACTOR | {"os", "pathlib", "random", "threading"}),
+    "raft/assembly.py": Room(("actors", "raft.*"), PURE | {"pathlib", "random"}),
     "raft/replicated": Room(("actors", "raft.*"), ANYTHING | {"msgpack"}),
     "raft/rehearsal.py": Room(("actors", "raft.*"), PURE | {"random"}),
     "kvstore/protocol": Room(

@@ -335,8 +335,8 @@ def test_a_fence_outlives_the_process(tmp_path: Path) -> None:
     with Replica("n1", Compared(), members=members, storage=tmp_path / "d") as replica:
         replica.wait_for_leader(10.0)
         assert replica.apply(b"5") == b"5"
-        assert replica._directory is not None
-        replica._directory.fence().put_up(FenceMark(1, 2, 3, "because"))
+        assert replica._parts.directory is not None
+        replica._parts.directory.fence().put_up(FenceMark(1, 2, 3, "because"))
     with Replica("n1", Compared(), members=members, storage=tmp_path / "d") as replica:
         with pytest.raises(Fenced):
             replica.read_local(b"")

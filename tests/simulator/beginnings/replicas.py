@@ -151,14 +151,14 @@ class LibraryCluster(ListedCluster):
 
     def write(self, node: SimulatedNode, key: bytes, value: bytes, seconds: float = 1.0) -> Command:
         replica = self._replicas[node.name]
-        call = self._calls.begin(node, is_patient=replica._forwards and not self._evicts)
+        call = self._calls.begin(node, is_patient=replica._parts.plan.forwards and not self._evicts)
         body, end = msgpack.packb([call.number, key, value]), partial(self._note_end, call)
         self._take_turn_at(node, self.schedule.now)
         return replica.propose(body, timeout_seconds=seconds, on_applied=end, on_abandoned=end)
 
     def read(self, node: SimulatedNode, seconds: float = 1.0) -> Query:
         replica = self._replicas[node.name]
-        call = self._calls.begin(node, is_patient=replica._forwards)
+        call = self._calls.begin(node, is_patient=replica._parts.plan.forwards)
         self._take_turn_at(node, self.schedule.now)
         return replica.ask(b"", timeout_seconds=seconds, on_end=partial(self._note_end, call))
 
@@ -170,7 +170,7 @@ class LibraryCluster(ListedCluster):
         members = sorted(self.leader().core.configuration.members)
         for node in self.living():
             self._await_calls(node)
-        for node in (self.nodes[name] for name in members if self._replicas[name]._forwards):
+        for node in (self.nodes[name] for name in members if self._replicas[name]._parts.plan.forwards):
             # By the end of the query, the replica knows whether the last command has evicted its session.
             for call in (partial(self.read, node), partial(self.write, node, b"k", b"")):
                 request = call(LAST_DEADLINE_SECONDS)

@@ -1,0 +1,178 @@
+"""Puts the actors of one replica together with its state machine, storage, transport and clock.
+
+Owns the storage and the transport. Knows nothing of threads, or of the program's requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from actors import Clock, Codec, System, Transport, ZeroMqTransport
+from actors.own_port import without_wildcard
+from actors.shared_key import SharedKey
+from actors.transport import PEER_PORT
+from raft.applier.replica_applier import ReplicaApplier
+from raft.core import Core
+from raft.core.entries import NodeId
+from raft.core.membership import Configuration
+from raft.core.ready import Right
+from raft.disk.data_directory import DataDirectory
+from raft.disk.file_system import OsFiles
+from raft.election_timer_actor import ElectionActor
+from raft.fence_mark import Fence, MemoryFence, withdraw_behind
+from raft.guard.applier import GuardedApplier
+from raft.guard.journal import Journal
+from raft.guard.machine import Guarded
+from raft.guard.replication import GuardedReplication
+from raft.message_tags import register_messages
+from raft.proposer.forwarded_changes import ChangeForwarder
+from raft.proposer.proposer_actor import ProposerActor
+from raft.proposer.replica_settings import ReplicaSettings
+from raft.replication.introductions import IntroducingReplication
+from raft.replication.meetings import Home
+from raft.state_machine import StateMachine
+from raft.storage import Storage
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The arguments of a Replica, and the callbacks of its proposer."""
+
+    node_id: NodeId
+    machine: StateMachine
+    members: Mapping[NodeId, str]
+    joins: bool
+    forwards: bool
+    listen: str | None
+    key: SharedKey | None
+    settings: ReplicaSettings
+    clock: Clock
+    rng: Random
+    callbacks: Mapping[str, Callable[..., None]]
+
+
+class Assembly:
+    """Owned by one Replica, which runs the `system`. Raises StorageError or EndpointUnusable."""
+
+    def __init__(
+        self, plan: Plan, storage: Storage | DataDirectory | Path | str, transport: Transport | None
+    ) -> None:
+        self.plan = plan
+        self.directory: DataDirectory | None = None
+        self._guard: GuardedApplier | None = None  # the applier of a class
+        if isinstance(storage, Path | str):
+            storage = DataDirectory(Path(storage), f"{plan.settings.cluster_id:016x}", plan.node_id)
+        if isinstance(storage, DataDirectory):
+            self.directory, storage = storage, storage.open_log(drops_bodies=True)
+        self.storage: Storage = storage
+        self._may_start_over = transport is None and self.directory is not None
+        self.starts_over = False  # the system has stopped for that
+        try:
+            self._connect(transport)
+        except BaseException:
+            self.close(has_failed=True)
+            raise
+
+    def start_over(self) -> None:
+        """Makes a new system from the disk, which has lost a wrong snapshot. This happens once at most."""
+        machine, directory = self.plan.machine, self.directory
+        assert isinstance(machine, Guarded) and self._guard and directory, "only a class starts over"
+        self._guard.close()
+        machine.reset()
+        self._may_start_over = self.starts_over = False
+        self.storage = directory.open_log(drops_bodies=True)
+        self._connect(None)
+
+    def close(self, *, has_failed: bool) -> None:
+        if has_failed:  # otherwise the replication actor has closed it
+            with suppress(Exception):  # the caller gets the first failure, not this one
+                self.storage.close()
+        if self._guard is not None:
+            self._guard.close()
+        self.release_directory()
+
+    def release_directory(self) -> None:
+        if self.directory is not None:
+            self.directory.close()
+
+    def _connect(self, transport: Transport | None) -> None:
+        transport = transport or ZeroMqTransport(guard=self.plan.key)
+        try:
+            self.system = self._build(transport)
+        except BaseException:
+            transport.close()
+            raise
+        self.port = transport.endpoint(PEER_PORT) if isinstance(transport, ZeroMqTransport) else ""
+
+    def _build(self, transport: Transport) -> System:
+        plan, settings, directory = self.plan, self.plan.settings, self.directory
+        storage_id = int(directory.founding.storage_id or "0", 16) if directory else 0
+        codec = Codec()
+        register_messages(codec)
+        system = System(
+            plan.node_id,
+            transport,
+            plan.clock,
+            codec,
+            cluster_id=settings.cluster_id,
+            incarnation=plan.rng.getrandbits(63),
+            storage_id=storage_id,
+            welcomes_strangers=True,  # its log may not have new members yet (dissertation 4.1)
+        )
+        config = replace(settings.raft, incarnation=plan.rng.getrandbits(31))
+        recovered = self.storage.load()
+        right = directory.right if directory else Right.BY_NAME
+        joins = plan.joins or (right is Right.JOINED and len(plan.members) == 1)  # it is no sole founder
+        peers = () if joins or recovered.last_index else plan.members.values()  # only a founder's is logged
+        members = {node_id: without_wildcard(endpoint, peers) for node_id, endpoint in plan.members.items()}
+        self.founded = Configuration() if joins else Configuration(members, addresses=members)
+        core = Core(plan.node_id, self.founded, recovered, config, storage_id=storage_id, right=right)
+        # The time tells two runs apart even if the program gives both the same seed.
+        session_name = f"{plan.node_id} {system.incarnation:x} {plan.clock.now()}".encode()
+        applier, replication = self._make_pair(core, session_name)
+        system.add(self._make_proposer(session_name, applier.version))
+        system.add(replication)
+        applier.load(self.storage, recovered)
+        system.add(applier)
+        system.add(
+            ElectionActor(
+                election_timeout_seconds=settings.election_timeout_seconds,
+                heartbeat_interval_seconds=settings.heartbeat_interval_seconds,
+                rng=plan.rng,
+                priority=config.priority,
+            )
+        )
+        system.open_peer_port(plan.listen or plan.members[plan.node_id])
+        for node_id, endpoint in members.items():
+            if node_id != plan.node_id:
+                system.connect_peer(node_id, endpoint)
+        return system
+
+    def _make_pair(self, core: Core, session_name: bytes) -> tuple[ReplicaApplier, IntroducingReplication]:
+        machine, settings, directory = self.plan.machine, self.plan.settings, self.directory
+        fence: Fence = directory.fence() if directory else MemoryFence()
+        withdraw_behind(fence, core)
+        timeout, cluster_id = settings.election_timeout_seconds, settings.cluster_id
+        home = Home(timeout, directory.keep_right, cluster_id=cluster_id) if directory else None
+        if not isinstance(machine, Guarded):
+            applier = ReplicaApplier(machine, fence, session_name, settings.heartbeat_interval_seconds)
+            return applier, IntroducingReplication(core, self.storage, home=home)
+        journal = Journal(directory.path, directory.files) if directory else Journal(None, OsFiles())
+        start_over = self._stop_to_start_over if self._may_start_over else None
+        guard = self._guard = GuardedApplier(machine, fence, session_name, settings, journal, start_over)
+        return guard, GuardedReplication(core, self.storage, home, guard.last_state)
+
+    def _stop_to_start_over(self) -> None:
+        self.starts_over = True
+        self.system.stop()
+
+    def _make_proposer(self, session_name: bytes, version: int) -> ProposerActor:
+        make: Callable[..., ProposerActor] = ProposerActor
+        if self.plan.forwards:
+            make = partial(ChangeForwarder, session_name, self.plan.settings.election_timeout_seconds)
+        return make(version=version, **self.plan.callbacks)

@@ -1,0 +1,474 @@
+"""The applier of a class. It serves a state only if that is the one which the log has given before.
+
+A start begins with a probation (probation.py), and a shortage of memory with a doubt (doubt.py). Both end by
+the accounts of the peers. Every fence for a wrong state ends with the process: the next start judges anew.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator
+from itertools import chain
+from math import inf
+from typing import Any, Final
+
+from actors import Address, address_of
+from raft.actor_messages import Committed, LocalRead, MembershipChanged, Propose, ReadReady, RoleChanged
+from raft.applier.fingerprint_schedule import NEVER, OUTVOTED
+from raft.applier.replica_applier import ReplicaApplier
+from raft.core.entries import Index, NodeId, Recovered
+from raft.core.errors import StateDamaged, Unstorable
+from raft.core.messages import StateReport
+from raft.fence_mark import Fence, FenceMark
+from raft.guard import refusals
+from raft.guard.account import COMPARE, TOLD_MARKS, VERSION, Account, account_of
+from raft.guard.child import ChildFailed
+from raft.guard.comparison import Comparison
+from raft.guard.doubt import Doubt
+from raft.guard.journal import Journal
+from raft.guard.machine import SHORTAGE, Guarded
+from raft.guard.messages import GoBack, SnapshotWish
+from raft.guard.peers import Peers
+from raft.guard.probation import Objection, Probation
+from raft.guard.reading import Reading
+from raft.guard.record import Record
+from raft.guard.snapshot_pace import SnapshotPace
+from raft.proposer.replica_settings import ReplicaSettings
+from raft.snapshot_actor_messages import RestoreSnapshot, TakeSnapshot
+from raft.storage import Storage
+
+log = logging.getLogger("assent.guard")
+
+SYNC_SECONDS: Final = 5.0  # of the journal
+CHILD_POLL_SECONDS: Final = 0.02
+DOUBT_ALARM_SECONDS: Final = 10.0
+
+
+class GuardedApplier(ReplicaApplier):
+    """`start_over` runs the replica anew from its disk, if that can be done."""
+
+    def __init__(
+        self,
+        machine: Guarded,
+        fence: Fence,
+        session_name: bytes,
+        settings: ReplicaSettings,
+        journal: Journal,
+        start_over: Callable[[], None] | None,
+    ) -> None:
+        super().__init__(machine, fence, session_name, settings.heartbeat_interval_seconds)
+        self._guarded, self._journal, self._start_over = machine, journal, start_over
+        self._patience_seconds = settings.election_timeout_seconds
+        self._reading = Reading(machine, self.now, may_fork=settings.forks)
+        self._comparison = Comparison(machine, fence, journal, self._reading, self.now)
+        self._state_check, self._scans = self._comparison, None
+        self._run_commands, self._apply_entries = self._apply_entries, self._apply_marked
+        self._peers = Peers(machine.places)
+        self._probation: Probation | None = None
+        self._doubt: Doubt | None = None
+        self._is_serving = False  # on probation, only while no witness can be reached
+        self._is_retired = False
+        self._is_leader = self._knows_leader = self._is_in_touch = False
+        self._stops: deque[Index] = deque()  # the COMPARE entries of the message that is being applied
+        self._last_piece: tuple[Index, list[bytes | None]] = 0, []  # to name the command of an objection
+        self._loaded_index: Index = 0  # of the snapshot at the start
+        self._has_changed = True  # since that snapshot
+        self._snapshot_pace = SnapshotPace()
+        self._owes_snapshot = False
+        self._wish = SnapshotWish(False, False, 0)
+        self._sync_at, self._alarm_at = 0.0, inf
+
+    def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
+        return {**super()._all_handlers(), LocalRead: self._answer_local, RestoreSnapshot: self._restore}
+
+    def load(self, storage: Storage, recovered: Recovered) -> None:
+        super().load(storage, recovered)
+        self._loaded_index, self._has_changed = self.applied_index, recovered.snapshot is None
+        self._journal.load(self.applied_index, recovered.last_index)
+        self._guarded.all_current |= self._journal.all_current
+
+    def on_start(self) -> None:
+        own = self._journal.record.since(self.applied_index + 1)
+        if own.fingerprint is not None and own.fingerprint.at <= self.applied_index:
+            own.fingerprint = None  # nothing is replayed up to there
+        self._probation = Probation(self.node, own, self.applied_index, self._patience_seconds)
+        super().on_start()
+
+    # -- a turn ----------------------------------------------------------------------------------------
+
+    def receive(self, batch: list[tuple[Address, object]]) -> None:
+        if self._probation is not None and not self._is_in_touch:
+            for _, message in batch:
+                if type(message) is RoleChanged:
+                    self._change_role(message)
+                self._is_in_touch |= self._knows_leader and type(message) in (Committed, ReadReady)
+            self._review()
+        super().receive(batch)
+        self._review()
+
+    def on_deadline(self) -> None:
+        if self._comparison.scan is not None:
+            self._share.begin()
+            self._comparison.work(self._share.is_used_up, do_commands_wait=bool(self._queue.waiting))
+            self._review()
+        super().on_deadline()
+        self._review()
+
+    def on_turn_end(self) -> None:
+        super().on_turn_end()
+        if (scan := self._comparison.scan) is not None:
+            self.set_deadline(min(self._deadline, self.now() + (CHILD_POLL_SECONDS if scan.is_copy else 0)))
+
+    def _review(self) -> None:
+        """Runs before the gateway sees this turn's answers, so the journal has them first."""
+        if self._is_retired:
+            return
+        if self._comparison.verdict is not None:
+            self._put_up_fence(self._comparison.verdict)
+        elif self._doubt is not None:
+            self._review_doubt(self._doubt)
+        elif self._probation is not None:
+            self._review_probation(self._probation)
+        else:
+            self._comparison.glance(self.applied_index)
+        self._journal.write()
+        self._review_snapshots()
+
+    def _tick(self) -> None:
+        now, comparison = self.now(), self._comparison
+        is_idle = self._doubt is None and not (self._queue.waiting or self._snapshots.is_sending)
+        comparison.look_if_idle(self.applied_index, is_idle=is_idle and self._snapshots.restoring is None)
+        if self._is_leader and comparison.asks_for_entry():
+            self.send_local("replication", Propose([], [], [COMPARE]))
+        silent = self._peers.silent(comparison.audience, now, is_urgent=self._probation is not None)
+        self._ask(silent if self._doubt is None else comparison.audience)
+        self._reading.forks.collect()
+        if now >= self._sync_at:
+            self._sync_at = now + SYNC_SECONDS
+            self._journal.sync()
+        if now >= self._alarm_at and self._doubt is not None:
+            self._alarm_at, remedy = now + DOUBT_ALARM_SECONDS, "start a quorum, with Assent 0.7 or later"
+            reason = f"{self._doubt.command} ran out of memory or stack here. The others have not said theirs"
+            log.error("event=outcome_in_doubt reason=%r remedy=%r", reason, remedy)
+        super()._tick()
+
+    def _change_role(self, message: RoleChanged) -> None:
+        self._is_leader, self._knows_leader = message.leader_id == self.node, message.leader_id is not None
+        super()._change_role(message)
+
+    # -- commands --------------------------------------------------------------------------------------
+
+    def _is_held(self) -> bool:
+        if self._snapshots.is_holding or self._comparison.holds_commands or self._is_retired:
+            return True
+        if self._doubt is not None:
+            return not self._doubt.is_settled
+        probation = self._probation
+        return probation is not None and (probation.waits or self._due_index() == self.applied_index)
+
+    def _has_left(self) -> bool:
+        waiting = self._queue.waiting
+        if waiting and (type(waiting[0]) is not Committed or not self._is_held()):
+            return True
+        return self._may_answer() and self._waiting_reads.has_ready(self.applied_index)
+
+    def _apply(self, message: Committed) -> bool:
+        if not self._queue.done and not self._stops and COMPARE in message.bodies:
+            entries = enumerate(message.bodies, message.first_index)
+            self._stops.extend(index for index, body in entries if body == COMPARE)
+        return super()._apply(message)
+
+    def _next_stop(self) -> Index:
+        due_index = self._due_index()
+        return min(self._stops[0] if self._stops else NEVER, max(due_index, self.applied_index + 1))
+
+    def _note_applied(self, message: Committed, index: int) -> bool:
+        super()._note_applied(message, index)
+        if self._stops and self._stops[0] == index:
+            self._comparison.meet_entry(self._stops.popleft())
+        if self._probation is not None and self._doubt is None:
+            self._review_probation(self._probation)
+        return not self._is_retired
+
+    def _apply_marked(self, first_index: int, bodies: list[bytes | None]) -> list[bytes | None]:
+        if self._is_held():
+            return []
+        if (doubt := self._doubt) is not None:
+            self._doubt, answers, marks = None, [doubt.answer], [SHORTAGE]
+            self._snapshot_pace.is_urgent = True  # with more memory, a replay would have another outcome
+        else:
+            began_at = self.now()
+            answers, marks = self._run_commands(first_index, bodies), self._guarded.marks
+            self._snapshot_pace.replay_seconds += self.now() - began_at
+            if any(answers):
+                self._has_changed = True
+                self._comparison.note_commands()
+            if marks[-1] == SHORTAGE:
+                marks.pop()
+                self._begin_doubt(first_index + len(marks), bodies[len(marks)], answers.pop())
+        if self._probation is None:
+            self._journal.put(first_index, b"".join(marks))
+        else:
+            self._probation.fresh.put(first_index, b"".join(marks))
+            self._last_piece = first_index, bodies
+        return answers
+
+    def _begin_doubt(self, index: Index, body: bytes | None, answer: bytes | None) -> None:
+        doubt = self._doubt = Doubt(self.node, index, self._guarded.describe(body or b""), answer)
+        self._alarm_at = self.now() + DOUBT_ALARM_SECONDS
+        if self._probation is not None and self._probation.has_recorded(index):
+            doubt.is_settled = True  # the probation judges it, as any outcome
+        else:
+            self._ask(self._comparison.audience)
+
+    def _review_doubt(self, doubt: Doubt) -> None:
+        if doubt.has_sufficed_at is not None:
+            self._refuse_to_serve(refusals.of_doubt(doubt))
+        else:
+            doubt.look(self.now(), self._comparison.configuration, self._patience_seconds)
+
+    # -- reads -----------------------------------------------------------------------------------------
+
+    def _may_answer(self) -> bool:
+        return self._is_serving and self._doubt is None
+
+    def _answer_local(self, read: LocalRead) -> None:
+        if self._may_answer():
+            self._answer(read)
+        else:
+            self._waiting_reads.add(ReadReady(0, read.tickets, read.counts, read.bodies))
+
+    def _answer_waiting(self) -> None:
+        if self._may_answer():
+            super()._answer_waiting()
+        else:
+            self._has_reads_left = False
+            self._refused_tickets += self._waiting_reads.take_overdue()
+
+    def _follow_session(self) -> None:
+        """Without a session no command leaves, so those at a replica that then refuses were not applied."""
+        if self._probation is None:
+            super()._follow_session()
+
+    # -- the probation ---------------------------------------------------------------------------------
+
+    def _due_index(self) -> Index:
+        """Returns where the probation still has to compare a fingerprint."""
+        if (probation := self._probation) is None:
+            return NEVER
+        due, taken = probation.due(self.applied_index, self._guarded.places), probation.fingerprint
+        if due is None or due.at == self._comparison.failed_index or (taken and taken[:2] == due[:2]):
+            return NEVER
+        is_known_right = due.at == self._loaded_index <= self._journal.confirmed_index
+        return NEVER if is_known_right else due.at
+
+    def _review_probation(self, probation: Probation) -> None:
+        comparison = self._comparison
+        probation.look(self.now(), comparison.configuration, is_in_touch=self._is_in_touch)
+        self._is_serving = False
+        if probation.waits or self._snapshots.restoring is not None:
+            return
+        due = probation.due(self.applied_index, self._guarded.places)
+        if due is not None and self._due_index() == self.applied_index and comparison.scan is None:
+            comparison.begin(due.at, due.places, is_needed=True)
+        if due is not None and comparison.latest is not None and comparison.latest[:2] == due[:2]:
+            probation.fingerprint = comparison.latest
+        if (objection := probation.objection()) is not None:
+            self._object(objection)
+        elif self.applied_index >= probation.end_index and self._due_index() == NEVER:
+            self._is_serving = True
+            if probation.is_heard:
+                self._clear(probation)
+
+    def _clear(self, probation: Probation) -> None:
+        self._probation, self._last_piece, self._comparison.is_on = None, (0, []), True
+        self._journal.put(probation.fresh.first_index, probation.fresh.marks)
+        if (fingerprint := probation.fingerprint) is not None:
+            self._journal.keep(fingerprint)
+            if self._comparison.configuration.has_quorum(probation.agreeing(fingerprint)):
+                self._journal.note(fingerprint.at)
+        self._follow_session()
+
+    def _object(self, objection: Objection) -> None:
+        first_index, bodies = self._last_piece
+        body = bodies[objection.at - first_index] if 0 <= objection.at - first_index < len(bodies) else None
+        command = "a command" if body is None else self._guarded.describe(body)
+        mark = refusals.of_objection(objection, self.node, command, self._journal.path)
+        if self._comparison.configuration.has_quorum(sorted(objection.witnesses - {self.node})):
+            # The program may be the right one, and only its snapshot that of a wrong one.
+            if self._loaded_index > self._journal.confirmed_index and self._start_over is not None:
+                self._is_retired = True
+                self._go_back(self._start_over)
+                return
+            self._go_back()
+        self._refuse_to_serve(mark)
+
+    # -- the peers -------------------------------------------------------------------------------------
+
+    def _follow_members(self, message: MembershipChanged) -> None:
+        before = set(self._comparison.audience)
+        super()._follow_members(message)
+        self._ask([node_id for node_id in self._comparison.audience if node_id not in before])
+        self._follow_programs()
+
+    def _follow_programs(self) -> None:
+        comparison = self._comparison
+        comparison.count_only(self._peers.common_places(comparison.audience))
+        if comparison.configuration.members and self._peers.knows(comparison.audience):
+            self._guarded.all_current = True
+            self._journal.note(0, all_current=True)
+
+    def peer_found(self, node: str) -> None:
+        if node in self._comparison.audience and not self._peers.has_answered(node):
+            self._ask([node])
+
+    def peer_lost(self, node: str) -> None:
+        if not self._is_retired:
+            self._comparison.forget(node)
+
+    def _ask(self, nodes: list[NodeId]) -> None:
+        on_probation = self._probation is not None and self._doubt is None
+        wanted_index = self._loaded_index + 1 if on_probation else self.applied_index + 1
+        for node in () if self._is_retired else nodes:
+            self._tell(node, wanted_index, Record())
+
+    def _tell(self, node: NodeId, wanted_index: Index, record: Record) -> None:
+        doubted_index = 0 if self._doubt is None else self._doubt.index
+        account = Account(self._guarded.places, wanted_index, doubted_index, record)
+        self.send(address_of(node, self.name), account.report())
+
+    def _hear(self, node: str, report: StateReport) -> None:
+        if node not in self._comparison.audience:
+            return
+        if report.version == VERSION:
+            if (account := account_of(report)) is not None:
+                self._hear_account(node, account)
+        elif self._is_retired:
+            if report.pairs:  # an empty report takes back the last one
+                self.send(address_of(node, self.name), StateReport(self._comparison.version, b""))
+        else:
+            if report.version != self._comparison.version:
+                self._peers.ask_again(node)
+            super()._hear(node, report)
+
+    def _hear_account(self, node: NodeId, account: Account) -> None:
+        if account.wanted_index:
+            record = self._journal.record
+            self._tell(node, 0, record.since(max(account.wanted_index, record.last_index + 1 - TOLD_MARKS)))
+        if self._is_retired:
+            return
+        self._peers.hear(node, account.places, is_answer=not account.wanted_index)
+        self._follow_programs()
+        if self._doubt is not None:
+            self._doubt.hear(node, account)
+        if not self._peers.has_answered(node):
+            self._ask([node])
+        elif self._probation is not None and not account.wanted_index:
+            self._probation.hear(node, account.record)
+
+    # -- snapshots -------------------------------------------------------------------------------------
+
+    def _review_snapshots(self) -> None:
+        pace, now = self._snapshot_pace, self.now()
+        if pace.is_under_way and not self._snapshots.is_sending:
+            self._reading.note_pause(pace.end(now))
+        if self._owes_snapshot and self._may_answer():
+            self._owes_snapshot = False
+            self._queue.waiting.append(TakeSnapshot())
+        wish = self._probation is None and pace.is_allowed(now), pace.is_wanted()
+        if (news := SnapshotWish(*wish, self._journal.confirmed_index)) != self._wish:
+            self._wish = news
+            self.hand_over("replication", news)
+
+    def _take_snapshot(self) -> None:
+        self._owes_snapshot = not self._may_answer()
+        if not self._owes_snapshot:
+            super()._take_snapshot()
+
+    def _snapshot(self) -> Iterator[bytes]:
+        began_at = self.now()
+        slices, is_copy = self._reading.snapshot()
+        self._snapshots.holds_commands = not is_copy
+        self._snapshot_pace.begin(began_at, self.now(), is_copy=is_copy)
+        return chain([self._sessions.encode()], slices)
+
+    def _try_snapshot(self, step: Callable[[], None]) -> None:
+        try:
+            super()._try_snapshot(step)
+        except ChildFailed:
+            self._snapshots.stop_sending()
+            self._owes_snapshot = True
+
+    def _restore(self, message: RestoreSnapshot) -> None:
+        """The leader's snapshot settles a doubt, too: its peers may have forgotten that command by now."""
+        if self._doubt is not None:
+            self._queue.clear()
+            self._stops.clear()
+        self._in_order(message)
+
+    def _note_restored(self, index: Index) -> None:
+        self._doubt, self._loaded_index, self._has_changed = None, index, False
+        self._snapshot_pace.replay_seconds = 0.0
+        if self._probation is not None:
+            self._probation.fresh.put(index + 1, b"")
+        self._journal.note(index)  # the log before it is gone, so there is no way back
+        super()._note_restored(index)
+
+    def may_stop(self) -> bool:
+        return not self._queue.waiting or self._doubt is not None
+
+    def last_state(self) -> tuple[Index, Iterator[bytes]] | None:
+        """Returns the snapshot for a stop, unless none is needed or allowed. Raises Unstorable."""
+        self._snapshots.stop_sending()
+        self._comparison.scan, self._comparison.is_on = None, False
+        try:
+            while self._queue.done and not self._is_held():  # the sessions have run ahead to its end
+                self._share.begin()
+                self._apply(self._queue.waiting[0])  # type: ignore[arg-type]
+        except StateDamaged:
+            return None
+        if self._is_retired or not self._has_changed or not self.applied_index:
+            return None
+        if not self._may_answer() or self._queue.done:
+            raise Unstorable("the replica has not yet compared its outcomes with the known ones")
+        slices, _ = Reading(self._guarded, self.now, may_fork=False).snapshot()
+        return self.applied_index, chain([self._sessions.encode()], slices)
+
+    def on_stop(self) -> None:
+        self._journal.write()
+        self._journal.sync()
+
+    def close(self) -> None:
+        """The loop has ended, in whichever way."""
+        self._snapshots.clear()
+        self._comparison.scan = None
+        self._reading.forks.collect(waits=True)
+        self._journal.close()
+
+    # -- the fence -------------------------------------------------------------------------------------
+
+    def _put_up_fence(self, mark: FenceMark) -> None:
+        if mark.reason == OUTVOTED:
+            self._go_back()
+            self._refuse_to_serve(refusals.of_outvoting(mark))
+        else:
+            super()._put_up_fence(mark)
+
+    def _go_back(self, then: Callable[[], None] | None = None) -> None:
+        journal = self._journal
+        journal.put(min(journal.confirmed_index, journal.record.last_index) + 1, b"")
+        journal.write()
+        journal.sync()
+        self.hand_over("replication", GoBack(journal.confirmed_index, then))
+
+    def _refuse_to_serve(self, mark: FenceMark) -> None:
+        self._comparison.fence.mark = mark
+        self._retire(mark)
+
+    def _retire(self, mark: FenceMark) -> None:
+        self._is_retired, self._is_serving, self._doubt = True, False, None
+        self._comparison.scan, self._comparison.is_on = None, False
+        super()._retire(mark)
+        for node in self._comparison.audience:
+            self.send(address_of(node, self.name), StateReport(self._comparison.version, b""))

@@ -1,0 +1,226 @@
+"""Takes the fingerprints of a class's state, and compares them with those of the other members.
+
+All replicas take one at each COMPARE entry, which the leader adds some seconds after a command. Commands wait
+for that scan. A scan also runs while the log stands still, and is dropped when a command comes. A small state
+is scanned after most turns, too, but only for the journal.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from itertools import islice
+from math import inf
+from typing import Final
+from zlib import crc32
+
+from raft.applier.fingerprint_comparison import Divergence
+from raft.applier.fingerprint_schedule import NEVER, REPEAT_SECONDS, StateCheck
+from raft.applier.state_scan import IDLE_SECONDS_PER_STEP
+from raft.core.entries import Index, NodeId
+from raft.core.errors import Unstorable
+from raft.core.membership import Configuration
+from raft.core.messages import StateReport
+from raft.fence_mark import Fence
+from raft.guard.child import ChildFailed
+from raft.guard.journal import Journal
+from raft.guard.machine import Guarded
+from raft.guard.pace import COMPARISON_FACTOR, JOURNAL_FACTOR, Pace
+from raft.guard.reading import Reading
+from raft.guard.record import Fingerprint
+
+log = logging.getLogger("assent.guard")
+
+COMPARE_SECONDS: Final = 5.0  # from a command to the comparison, unless that is too dear
+CHILD_COST: Final = 0.1  # a child's second counts for this much of a pause, since it takes a processor
+
+
+class Scan:
+    """One reading of the state."""
+
+    def __init__(self, at: Index, places: frozenset[str], now: float, *, is_needed: bool) -> None:
+        self.at, self.places, self.began_at = at, places, now
+        self.is_needed = is_needed  # False: a command drops it
+        self.steps: Iterator[int | None] = iter(())
+        self.is_copy = False  # a child does the work, so no command waits
+        self.held_seconds = 0.0  # for which commands have waited
+        self.is_current = True  # no command has run since it began
+
+
+class Comparison(StateCheck):
+    """Owned by one applier, which calls `work` while there is a `scan`."""
+
+    def __init__(
+        self, machine: Guarded, fence: Fence, journal: Journal, reading: Reading, now: Callable[[], float]
+    ) -> None:
+        super().__init__(machine, fence)
+        self._machine, self._journal, self._reading, self._now = machine, journal, reading, now
+        self.configuration = Configuration()
+        self._node_id: NodeId = ""
+        self.is_on = False  # the replica serves; otherwise it is no witness, and writes nothing down
+        self.scan: Scan | None = None
+        self.latest: Fingerprint | None = None  # None if a command has run since
+        self.failed_index: Index = -1  # the state could not be read there
+        self._pace, self._journal_pace = Pace(COMPARISON_FACTOR), Pace(JOURNAL_FACTOR)
+        self._due_at = inf  # of the next COMPARE entry; inf while no command has run since the last
+        self._idle_scan_at = self._needed_scan_at = self._worked_at = 0.0
+        self._complaint = ""
+        self._places = machine.places
+        self._begin_anew()
+
+    def follow(self, configuration: Configuration, node_id: NodeId, applied_index: Index) -> None:
+        self.configuration, self._node_id = configuration, node_id
+        super().follow(configuration, node_id, applied_index)
+
+    def _look_ahead(self, applied_index: Index) -> None:
+        self.next_check = NEVER
+
+    def count_only(self, places: frozenset[str]) -> None:
+        """These are known to the programs of all members, so an addition makes no state look different."""
+        if places != self._places:
+            self._places = places
+            self._begin_anew()
+
+    def _begin_anew(self) -> None:
+        version = crc32(repr((self._machine.fingerprint_version, sorted(self._places))).encode())
+        self._divergence = Divergence(version)
+        self._divergence.follow(self.configuration)
+        self._marked_index = 0
+
+    @property
+    def version(self) -> int:
+        return self._divergence.version
+
+    # -- when the state is read ------------------------------------------------------------------------
+
+    @property
+    def holds_commands(self) -> bool:
+        return self.scan is not None and self.scan.is_needed and not self.scan.is_copy
+
+    def note_commands(self) -> None:
+        """Commands have run."""
+        self.latest = None
+        if self._due_at == inf:
+            self._due_at = self._now() + COMPARE_SECONDS
+        if self.scan is not None:
+            self.scan.is_current = False
+            if not self.scan.is_copy:
+                self.scan = None
+
+    def restored(self, index: Index) -> None:
+        self.scan = self.latest = None
+        super().restored(index)
+
+    def asks_for_entry(self) -> bool:
+        """Whether a leader adds a COMPARE entry now. One that is lost is followed by another."""
+        now = self._now()
+        if now < max(self._due_at, self._pace.free_at) or self.scan is not None:
+            return False
+        self._due_at = now + COMPARE_SECONDS
+        return True
+
+    def meet_entry(self, index: Index) -> None:
+        """A replica that lags meets many such entries in a row, and would never catch up if it heeded all."""
+        self._due_at = inf
+        is_busy = self.scan is not None and self.scan.is_needed
+        if self.is_on and not is_busy and self._now() >= self._needed_scan_at:
+            self.begin(index, self._places, is_needed=True)
+
+    def look_if_idle(self, applied_index: Index, *, is_idle: bool) -> None:
+        """Called at each tick."""
+        is_still, self._seen_index = is_idle and applied_index == self._seen_index, applied_index
+        is_free = self.scan is None and self._now() >= self._idle_scan_at
+        if self.is_on and is_still and is_free and applied_index != self._marked_index:
+            self._marked_index = applied_index
+            self._idle_scan_at = self._now() + self._machine.steps * IDLE_SECONDS_PER_STEP
+            self.begin(applied_index, self._places, is_needed=False)
+
+    def glance(self, index: Index) -> None:
+        """Writes down the fingerprint of a small state, so that a replay is checked up to its very end."""
+        if self.latest is not None or self._machine.steps:
+            return
+        if (began_at := self._now()) < self._journal_pace.free_at:
+            return
+        try:
+            for value in filter(None, islice(self._machine.scan(self._places), 1)):
+                self.latest = Fingerprint(index, self._places, value)
+                self._journal.keep(self.latest)
+        except (Unstorable, MemoryError):
+            pass  # the next scan reports it
+        self._journal_pace.spend(now := self._now(), now - began_at)
+
+    def begin(self, index: Index, places: frozenset[str], *, is_needed: bool) -> None:
+        if self.latest is not None and self.latest.places == places:
+            self.latest = self.latest._replace(at=index)
+            self._take(self.latest)
+        elif self.scan is not None and self.scan.is_current and self.scan.places == places:
+            self.scan.at, self.scan.is_needed = index, is_needed
+        else:
+            self.scan = None  # an earlier child ends before the next one begins
+            scan = self.scan = Scan(index, places, self._now(), is_needed=is_needed)
+            scan.steps, scan.is_copy = self._reading.scan(places)
+            self._worked_at = self._now()
+            scan.held_seconds = self._worked_at - scan.began_at
+
+    def work(self, is_time_up: Callable[[], bool], *, do_commands_wait: bool) -> None:
+        if (scan := self.scan) is None:
+            return
+        value = None
+        try:
+            value = next(scan.steps)
+            while value is None and not (scan.is_copy or is_time_up()):
+                value = next(scan.steps)
+        except ChildFailed:
+            self.scan, self._marked_index = None, 0
+        except Unstorable as error:
+            self.scan, self.failed_index = None, scan.at
+            if str(error) != self._complaint:
+                self._complaint = str(error)
+                log.error("event=state_unstorable reason=%r", self._complaint)
+        worked_at, self._worked_at = self._worked_at, self._now()
+        if do_commands_wait and not scan.is_copy:
+            scan.held_seconds += self._worked_at - worked_at
+        if value is not None:
+            self.scan, fingerprint = None, Fingerprint(scan.at, scan.places, value)
+            self.latest = fingerprint if scan.is_current else self.latest
+            self._take(fingerprint)
+        if self.scan is None and self.is_on:
+            self._pay(scan, self._worked_at)
+
+    def _pay(self, scan: Scan, now: float) -> None:
+        seconds = scan.held_seconds + (CHILD_COST * (now - scan.began_at) if scan.is_copy else 0)
+        self._pace.spend(now, seconds)
+        self._needed_scan_at = now + scan.held_seconds * COMPARISON_FACTOR / 4
+        self._reading.note_pause(scan.held_seconds)
+
+    # -- what becomes of a fingerprint -----------------------------------------------------------------
+
+    def _take(self, fingerprint: Fingerprint) -> None:
+        if not self.is_on:
+            return
+        known = self._journal.record.fingerprint
+        if known is None or known.at <= fingerprint.at:
+            self._journal.keep(fingerprint)
+        if fingerprint.places == self._places:
+            self._judge(self._divergence.note(fingerprint.at, fingerprint.value))
+            self._note_agreement()
+
+    def hear(self, node_id: NodeId, report: StateReport) -> None:
+        super().hear(node_id, report)
+        self._note_agreement()
+
+    def forget(self, node_id: NodeId) -> None:
+        """That replica has ended. Its next run may have another state."""
+        self.hear(node_id, StateReport(self.version, b""))
+        self._repeat_at = 0.0
+
+    def _note_agreement(self) -> None:
+        if self.verdict is None:
+            self._journal.note(self._divergence.agreed_index(self._node_id))
+
+    def tick(self, now_seconds: float, applied_index: Index) -> StateReport | None:
+        if not self._divergence.has_news and now_seconds < self._repeat_at:
+            return None
+        self._repeat_at = now_seconds + REPEAT_SECONDS
+        pairs = self._divergence.report()
+        return StateReport(self.version, pairs) if pairs else None

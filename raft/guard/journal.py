@@ -1,0 +1,164 @@
+"""A replica's record in the file `outcomes`, so that a replay can be compared with the first time.
+
+The file is a head, and then frames: a length and a CRC-32 of four bytes each, and a msgpack array of steps.
+It is read up to the first frame that is not whole. It is written before a caller gets an answer, and synced
+only now and then. So it outlives a killed process whole, and a loss of power but for its last seconds.
+
+The log and the snapshots hold all data. Without the file, a replay only goes unchecked.
+"""
+
+from __future__ import annotations
+
+import logging
+import struct
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+from zlib import crc32
+
+import msgpack
+
+from raft.core.entries import Index
+from raft.disk.file_system import Descriptor, Files
+from raft.guard.record import Fingerprint, Record
+
+log = logging.getLogger("assent.guard")
+
+NAME: Final = "outcomes"
+FORMAT: Final = 1
+HEAD: Final = b"ASSENTOC%c" % FORMAT
+SPARE_BYTES: Final = 1 << 20  # the file is written anew once it has this much more than twice the marks
+_FRAME: Final = struct.Struct(">II")
+_MARKS, _FINGERPRINT, _PLACES, _STANDING = range(4)
+
+
+class Journal:
+    """Owned by one applier. Without a `directory`, it is in memory only."""
+
+    def __init__(self, directory: Path | None, files: Files) -> None:
+        self.path = None if directory is None else directory / NAME
+        self.record = Record()
+        self.confirmed_index: Index = 0  # a quorum has had the same state here
+        self.all_current = False  # all members were once seen to have a journal
+        self._files = files
+        self._places: frozenset[str] | None = None  # as the steps have them
+        self._steps: list[tuple[Any, ...]] = []  # not written yet
+        self._descriptor: Descriptor | None = None  # None: the next write makes a new file
+        self._size_bytes = self._synced_bytes = 0
+        self._has_failed = False  # then only sync() tries again
+
+    def load(self, snapshot_index: Index, last_index: Index) -> None:
+        """Takes the indexes of the recovered log. A snapshot that no journal knows of counts as confirmed."""
+        self.confirmed_index = snapshot_index
+        data = b""
+        if self.path is not None:
+            try:
+                data = self._files.read(self.path)
+            except FileNotFoundError:
+                pass
+            except OSError as error:
+                self._complain("journal_unread", error)
+        at = len(HEAD) if data.startswith(HEAD) else len(data)
+        while at + _FRAME.size <= len(data):
+            length, checksum = _FRAME.unpack_from(data, at)
+            payload = data[at + _FRAME.size : (at := at + _FRAME.size + length)]
+            if not payload or crc32(payload) != checksum:
+                break
+            for step in msgpack.unpackb(payload):
+                self._redo(*step)
+        if self.record.last_index > last_index:  # in a copy of a running replica's directory
+            self.record.put(last_index + 1, b"")
+        self.confirmed_index = min(self.confirmed_index, last_index)
+
+    def _redo(self, kind: int, first: Any, second: Any = None) -> None:
+        if kind == _MARKS:
+            self.record.put(first, second)
+        elif kind == _FINGERPRINT:
+            self.record.fingerprint = Fingerprint(first, self._places or frozenset(), second)
+        elif kind == _PLACES:
+            self._places = frozenset(first)
+        else:
+            self.confirmed_index, self.all_current = first, second
+
+    def put(self, first_index: Index, marks: bytes | bytearray) -> None:
+        self.record.put(first_index, marks)
+        self._steps.append((_MARKS, first_index, marks))
+
+    def keep(self, fingerprint: Fingerprint) -> None:
+        self.record.fingerprint = fingerprint
+        if fingerprint.places != self._places:
+            self._places = fingerprint.places
+            self._steps.append((_PLACES, sorted(fingerprint.places)))
+        self._steps.append((_FINGERPRINT, fingerprint.at, fingerprint.value))
+
+    def note(self, confirmed_index: Index, *, all_current: bool = False) -> None:
+        """Neither of the two is ever taken back."""
+        standing = max(confirmed_index, self.confirmed_index), all_current or self.all_current
+        if standing != (self.confirmed_index, self.all_current):
+            self.confirmed_index, self.all_current = standing
+            self._steps.append((_STANDING, *standing))
+
+    def write(self) -> None:
+        """A full disk must not stop a replica whose log has room. So a failure is only logged."""
+        if self._steps and self.path is not None and not self._has_failed:
+            try:
+                if self._descriptor is None or self._size_bytes > 2 * len(self.record.marks) + SPARE_BYTES:
+                    self._write_anew(self.path)
+                else:
+                    self._append(self._descriptor, _frame(self._steps))
+            except OSError as error:
+                self._fail(error)
+        self._steps.clear()
+
+    def sync(self) -> None:
+        try:
+            if self._has_failed and self.path is not None:
+                self._write_anew(self.path)
+            elif self._descriptor is not None and self._synced_bytes != self._size_bytes:
+                self._files.fdatasync(self._descriptor)
+                self._synced_bytes = self._size_bytes
+        except OSError as error:
+            self._fail(error)
+
+    def close(self) -> None:
+        descriptor, self._descriptor = self._descriptor, None
+        if descriptor is not None:
+            with suppress(OSError):
+                self._files.close(descriptor)
+
+    def _write_anew(self, path: Path) -> None:
+        self.close()
+        record, draft = self.record, path.with_suffix(".tmp")
+        self._steps, self._places = [(_MARKS, record.first_index, record.marks)], None
+        self._steps.append((_STANDING, self.confirmed_index, self.all_current))
+        if record.fingerprint is not None:
+            self.keep(record.fingerprint)
+        data, self._steps = HEAD + _frame(self._steps), []
+        with suppress(FileNotFoundError):
+            self._files.unlink(draft)
+        self._descriptor, self._size_bytes = self._files.create(draft), 0
+        self._append(self._descriptor, data)
+        self._files.fdatasync(self._descriptor)
+        self._files.rename(draft, path)
+        self._files.fsync_directory(path.parent)
+        self._synced_bytes, self._has_failed = self._size_bytes, False
+
+    def _append(self, descriptor: Descriptor, data: bytes) -> None:
+        if self._files.pwrite(descriptor, data, self._size_bytes) != len(data):
+            raise OSError("the disk is full")
+        self._size_bytes += len(data)
+
+    def _fail(self, error: OSError) -> None:
+        if not self._has_failed:
+            self._complain("journal_unwritten", error)
+        self._has_failed = True
+        self.close()
+
+    def _complain(self, event: str, error: OSError) -> None:
+        remedy = "check the disk, and do not change the program after a crash: its replay would go unchecked"
+        log.warning("event=%s file=%r reason=%r remedy=%r", event, str(self.path), str(error), remedy)
+
+
+def _frame(steps: list[tuple[Any, ...]]) -> bytes:
+    payload: bytes = msgpack.packb(steps)
+    return _FRAME.pack(len(payload), crc32(payload)) + payload

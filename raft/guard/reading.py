@@ -1,0 +1,80 @@
+"""Reads the whole state for a snapshot or a fingerprint: in this process, or in a child if it may."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import Final
+
+from raft.core.errors import Unstorable
+from raft.guard.child import ChildFailed, Forks
+from raft.guard.machine import Guarded
+
+log = logging.getLogger("assent.guard")
+
+FORK_STEPS: Final = 32  # a smaller state is read about as quickly as a process is forked
+LONG_PAUSE_SECONDS: Final = 0.5
+_FINGERPRINT_BYTES: Final = 8
+
+
+class Reading:
+    """Owned by one applier. After a child has failed, the next state is read in this process."""
+
+    def __init__(self, machine: Guarded, now: Callable[[], float], *, may_fork: bool) -> None:
+        self._machine = machine
+        self._may_fork = may_fork
+        self._has_failed = False
+        self.forks = Forks(now)
+
+    def snapshot(self) -> tuple[Iterator[bytes], bool]:
+        """Returns the slices, and whether they are of a copy. They raise Unstorable or ChildFailed."""
+        slices = self._machine.snapshot()
+        head = next(slices)  # the first slice must not be waited for
+        rest, is_copy = self._run(slices)
+        return chain([head], rest), is_copy
+
+    def scan(self, places: frozenset[str]) -> tuple[Iterator[int | None], bool]:
+        """Likewise for the steps of a fingerprint."""
+        steps = self._machine.scan(places)
+        pieces, is_copy = self._run(b"" if it is None else it.to_bytes(_FINGERPRINT_BYTES) for it in steps)
+        return (int.from_bytes(piece) if piece else None for piece in pieces), is_copy
+
+    def _run(self, pieces: Iterator[bytes]) -> tuple[Iterator[bytes], bool]:
+        has_failed, self._has_failed = self._has_failed, False
+        if self._may_fork and not has_failed and self._is_large():
+            try:
+                return self._watched(self.forks.run(pieces)), True
+            except ChildFailed as error:
+                self._complain(error)
+        return self._watched(pieces), False
+
+    def _is_large(self) -> bool:
+        """The state may have grown since it was last read, so its first steps are counted."""
+        if self._machine.steps < FORK_STEPS:
+            try:
+                for _ in zip(range(FORK_STEPS + 1), self._machine.scan()):
+                    pass
+            except (Unstorable, MemoryError):
+                return False
+        return self._machine.steps >= FORK_STEPS
+
+    def _watched(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        try:
+            yield from pieces
+        except MemoryError:
+            raise Unstorable("the memory does not suffice to read the state") from None
+        except ChildFailed as error:
+            self._has_failed = True
+            self._complain(error)
+            raise
+
+    def _complain(self, error: ChildFailed) -> None:
+        remedy = "nothing is lost. Calls wait while the state is read once without a child"
+        log.warning("event=child_failed reason=%r remedy=%r", str(error), remedy)
+
+    def note_pause(self, seconds: float) -> None:
+        """Calls were held up for this long."""
+        if seconds >= LONG_PAUSE_SECONDS and not self._may_fork:
+            remedy = "pass settings=ReplicaSettings(forks=True), and a child process reads the state"
+            log.warning("event=long_pause seconds=%.1f remedy=%r", seconds, remedy)

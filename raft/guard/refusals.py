@@ -1,0 +1,44 @@
+"""Why a replica of a class does not serve, and how its owner goes on. Texts only."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from raft.applier.fingerprint_schedule import OUTVOTED
+from raft.core.entries import NodeId
+from raft.fence_mark import FenceMark
+from raft.guard.doubt import Doubt
+from raft.guard.probation import Objection
+
+_RENEW: Final = "move its directory aside, start it with joins=True, and call renew() at another replica"
+
+
+def of_objection(objection: Objection, node_id: NodeId, command: str, journal: Path | None) -> FenceMark:
+    at, witnesses, own, theirs = objection
+    what = "the state differs from that" if own != theirs else f"{command} has another outcome than it had"
+    if witnesses == {node_id}:
+        reason = (
+            f"{what} before the restart, at index {at}. Start the old program, let it answer a call, and "
+            "stop it cleanly: then no command runs again. If the program is the same, its class is not "
+            f"deterministic; to accept other results, stop all replicas and delete {journal} at each"
+        )
+    else:
+        reason = (
+            f"{what} at {', '.join(sorted(witnesses - {node_id}))}, at index {at}. Start the old program, "
+            f"let it answer a call, and stop it cleanly. If the others have this program already, {_RENEW}"
+        )
+    return FenceMark(at, own, theirs, reason)
+
+
+def of_outvoting(mark: FenceMark) -> FenceMark:
+    remedy = f"Start the program that the others have. If this is the same, restart it; or else {_RENEW}"
+    return mark._replace(reason=f"{OUTVOTED}. {remedy}")
+
+
+def of_doubt(doubt: Doubt) -> FenceMark:
+    reason = (
+        f"{doubt.command} ran out of memory or stack here, but not at {doubt.has_sufficed_at}. Restart this "
+        f"replica with as much as that one has, or {_RENEW}"
+    )
+    return FenceMark(doubt.index, 0, 0, reason)

@@ -1,0 +1,99 @@
+"""The replication actor of a class: leaves a snapshot at a stop, and keeps a way back from a wrong one."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from raft.core import Core
+from raft.core.entries import EntryKind, Index
+from raft.core.errors import Unstorable
+from raft.disk.wal import WriteAheadLog
+from raft.guard.messages import GoBack, SnapshotWish
+from raft.replication.introductions import IntroducingReplication
+from raft.replication.meetings import Home
+from raft.storage import DiskFull, Storage
+
+log = logging.getLogger("assent.guard")
+
+KEPT_SEGMENTS: Final = 8  # a longer log does not wait for a quorum to confirm a snapshot
+_LAST_ENTRIES: Final = 4096  # a stop looks for the last command among these
+
+LastState = Callable[[], tuple[Index, Iterator[bytes]] | None]
+
+
+class GuardedReplication(IntroducingReplication):
+    """`last_state` gives the applier's state once the loop has ended, or raises Unstorable."""
+
+    def __init__(self, core: Core, storage: Storage, home: Home | None, last_state: LastState) -> None:
+        super().__init__(core, storage, home=home)
+        self._last_state = last_state
+        self._wal = storage if isinstance(storage, WriteAheadLog) else None
+        self._confirmed_index: Index = 0
+        self._stop_index: Index | None = None  # a stop waits for the entries up to here
+        self._local |= {SnapshotWish: self._note_wish, GoBack: self._go_back}
+        self._snapshot_manager.is_paused = True
+        self._snapshot_manager.kept = self._kept
+        # An earlier program may have run these entries. So a peer that lacks them gets the snapshot instead.
+        core.compact(core.snapshots.index)
+
+    def _note_wish(self, wish: SnapshotWish) -> None:
+        manager, before = self._snapshot_manager, self._confirmed_index
+        manager.is_paused, manager.is_wanted = not wish.is_allowed, wish.is_wanted
+        self._confirmed_index = wish.confirmed_index
+        if before < wish.confirmed_index and before < self._core.snapshots.index:
+            manager.free_kept()
+        manager.take_if_due()
+
+    def _kept(self) -> frozenset[Index]:
+        """Returns the newest confirmed snapshot, and the next one, which a quorum will confirm first."""
+        space = self._space
+        if self._wal is None or space.is_low or space.spent_segments > KEPT_SEGMENTS:
+            return frozenset()
+        starts = self._wal.starts()
+        confirmed = [index for index in starts if index <= self._confirmed_index]
+        return frozenset(starts[len(confirmed) - 1 :][:2] if confirmed else ())
+
+    def _go_back(self, message: GoBack) -> None:
+        self._snapshot_manager.fence()
+        if self._wal is not None:
+            self._wal.go_back(message.confirmed_index)
+        if message.then is not None:
+            message.then()
+
+    # -- a clean stop ----------------------------------------------------------------------------------
+
+    def may_stop(self) -> bool:
+        """A command that is in the log, and not in the last snapshot, would be run by the next program."""
+        core = self._core
+        if self._stop_index is None:
+            first_index = max(core.delivered_index, core.last_index - _LAST_ENTRIES) + 1
+            entries = enumerate(core.log.slice(first_index, core.last_index), first_index)
+            commands = (index for index, (_, kind, _) in entries if kind == EntryKind.COMMAND)
+            self._stop_index = max(commands, default=0)
+        self._commit_delay.end()
+        self._drive()
+        return core.delivered_index >= min(self._stop_index, core.last_index)
+
+    def on_stop(self) -> None:
+        try:
+            self._leave_snapshot()
+        except (Unstorable, DiskFull) as error:
+            self._storage.abandon_snapshot()
+            remedy = "start the same program again, and stop it cleanly before you change a command"
+            log.warning("event=stopped_without_snapshot reason=%r remedy=%r", str(error), remedy)
+        finally:
+            super().on_stop()
+
+    def _leave_snapshot(self) -> None:
+        core, storage = self._core, self._storage
+        if (state := self._last_state()) is None or state[0] <= core.snapshots.index:
+            return
+        index, slices = state
+        term = core.log.term_at(index)
+        assert term is not None, f"a snapshot at {index} of a log from {core.log.first_index}"
+        storage.begin_snapshot(index, term, core.configurations.at(index).encode())
+        for data in filter(None, slices):
+            storage.append_snapshot(data)
+        storage.commit_snapshot(replaces_log=False)
