@@ -42,7 +42,7 @@ class AuditedMachine(ObjectMachine):
         super().__init__(first)
         self._ledger = ledger
         self._rng = rng
-        self._shape = crc32(repr(self.values.shape).encode())  # a rehearsed upgrade may have two
+        self._shape = crc32(repr(sorted(self.values.places)).encode())  # a rehearsed upgrade may have two
         self._compare(0, b"", self._marks())
 
     def run(self, index: int, body: bytes) -> tuple[bytes, bytes]:

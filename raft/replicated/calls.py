@@ -22,6 +22,7 @@ from raft.replicated.methods import Method, Replicated
 from raft.replicated.values import Values
 
 FORMAT: Final = 1
+_TEXT: Final = "__text__"  # among the attributes: the message of an exception that has no arguments
 _NONE: Final = Values().encode([None], "")  # the most common outcome
 
 
@@ -34,10 +35,10 @@ class Calls:
         }
         self.methods = {name: each for name, each in self.members.items() if isinstance(each, Method)}
         _check(cls, self.members)
-        named = [*cls.stored_types, *self.members.values()]
+        named = [*self.members.items()]
         for base in cls.__mro__:
-            named += getattr(sys.modules.get(base.__module__), "__dict__", {}).values()
-        self.values = Values(each for each in named if issubclass(type(each), type))
+            named += getattr(sys.modules.get(base.__module__), "__dict__", {}).items()
+        self.values = Values(cls.stored_types, (each for each in named if issubclass(type(each[1]), type)))
         self._errors: dict[tuple[str, str], type[BaseException]] = {}  # that methods have raised here
 
     def encode(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
@@ -45,13 +46,7 @@ class Calls:
         if mismatch := self.methods[name].mismatch(len(args), *kwargs):
             raise TypeError(f"{name}(): {mismatch}")
         items = [FORMAT, name, len(args), *args, *(flat(kwargs) if kwargs else ())]
-        body = self.values.encode(items, f"{name}() was not called. Its argument")
-        if not ATOMS.issuperset(map(type, items)):
-            try:
-                self.values.decode(body)
-            except (Outdated, ValueError) as error:
-                raise Unstorable(f"{name}() was not called: an argument cannot be read back") from error
-        return body
+        return self.values.encode(items, f"{name}() was not called. Its argument", is_for_all=True)
 
     def run(self, state: Replicated, body: bytes, *, is_command: bool) -> tuple[str, bytes, bytes]:
         """Returns the name of the method, its outcome, and a command's mark. Raises Outdated."""
@@ -103,6 +98,8 @@ class Calls:
             names = [name for name in (*vars(error), *getattr(cls, "__slots__", ())) if hasattr(error, name)]
             attributes = {name: self._or_text(getattr(error, name)) for name in names}
             args = tuple(map(self._or_text, error.args))
+            with suppress(Exception):
+                attributes |= {_TEXT: text} if not args and (text := str(error)) else {}
             return self.values.encode([cls.__module__, cls.__qualname__, place, args, attributes], "an error")
         return self.values.encode([str(cls.__module__), cls.__qualname__, place, (), {}], "an error")
 
@@ -121,7 +118,10 @@ class Calls:
             return items[0]
         module, name, place, args, attributes = items
         cls = self._errors.get((module, name)) or getattr(sys.modules.get(module), name, None)
-        error: BaseException = RuntimeError(f"{module}.{name}{args}")
+        text = attributes.pop(_TEXT, None)
+        error: BaseException = RuntimeError(
+            f"{module}.{name}{args}" if text is None else f"{module}.{name}: {text}"
+        )
         if isinstance(cls, type) and issubclass(cls, BaseException):
             with suppress(Exception):  # the user's own __init__ may take other arguments than `args`
                 error = cls(*args) if module == "builtins" else cls.__new__(cls, *args)

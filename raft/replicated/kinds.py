@@ -1,25 +1,30 @@
-"""The types that can be replicated, and how each is taken apart and put together. No code is ever stored."""
+"""The built-in types that can be replicated, and how each is taken apart and put together."""
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import MISSING, fields, is_dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
-from enum import Enum, Flag
-from functools import partial
+from functools import lru_cache, partial
 from itertools import chain
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from raft.core.errors import Outdated
-
 ATOMS: Final = frozenset({type(None), bool, int, float, str, bytes})
+SHORT_INTS: Final = range(-(1 << 63), 1 << 64)  # what msgpack has
+LONG_BYTES: Final = 256  # from this length on, it matters whether a string is shared
+# A step takes about a millisecond. Each value counts for more than its size.
+STEP_BYTES: Final = 256 << 10
+VALUE_COST_BYTES: Final = 128
+_SEASONS: Final = [datetime(year, month, 1) for year in (1980, 2025) for month in (1, 7)]
 
 
-class Kind(NamedTuple):
+@dataclass(eq=False, slots=True)
+class Kind:
     """`make(*parts(value))` gives the value again, or an empty one if it can change. That is then filled."""
 
     tag: int | str  # stored, so never reused. The user's classes have their names.
@@ -27,6 +32,7 @@ class Kind(NamedTuple):
     parts: Callable[[Any], Iterable[Any]] = lambda value: ()
     content: Callable[[Any], tuple[int, Iterable[Any]]] | None = None  # with its count
     fill: Callable[[Any, list[Any]], object] | None = None
+    nests: bool = False  # it cannot change, but its parts may be any values
 
 
 def flat(mapping: Mapping[Any, Any]) -> Iterable[Any]:
@@ -56,17 +62,42 @@ def _mapping(tag: int, cls: type, update: Callable[..., None] = dict.update) -> 
 
 
 def _moment(tag: int, cls: Any) -> Kind:
-    return Kind(
-        tag,
-        lambda text, zone, fold: cls.fromisoformat(text).replace(tzinfo=zone, fold=fold),
-        lambda value: (value.replace(tzinfo=None).isoformat(), value.tzinfo, value.fold),
-    )
+    def make(text: str, zone: tzinfo | None, fold: int) -> Any:
+        value = cls.fromisoformat(text)
+        if cls is datetime and not fold:  # replace() takes several times as long
+            return datetime.combine(value, value.time(), zone)
+        return value.replace(tzinfo=zone, fold=fold)
 
+    def parts(value: Any) -> tuple[str, tzinfo | None, int]:
+        naive = datetime.combine(value, value.time()) if cls is datetime else value.replace(tzinfo=None)
+        return naive.isoformat(), value.tzinfo, value.fold
+
+    return Kind(tag, make, parts)
+
+
+def _zone_key(zone: ZoneInfo) -> list[str]:
+    try:
+        return [ZoneInfo(zone.key).key]
+    except (TypeError, LookupError):
+        raise ValueError("it has a time zone from a file. Use ZoneInfo(key)") from None
+
+
+def fixed_zone(value: object) -> timezone | None:
+    """Returns the `timezone` that stands for a time zone of any class, if that has one offset for ever."""
+    if isinstance(value, tzinfo):
+        with suppress(Exception):
+            offset = value.utcoffset(None)
+            if offset is not None and all(value.utcoffset(each) == offset for each in _SEASONS):
+                return timezone(offset)
+    return None
+
+
+_cached = lru_cache(maxsize=64, typed=True)  # many moments have one zone
 
 BUILT_IN: Final[dict[type, Kind]] = {
     int: Kind(0, partial(int, base=16), lambda value: [hex(value)]),  # beyond 64 bits
-    tuple: Kind(1, lambda *items: items, iter),
-    frozenset: Kind(2, lambda *items: frozenset(items), iter),
+    tuple: Kind(1, lambda *items: items, iter, nests=True),
+    frozenset: Kind(2, lambda *items: frozenset(items), iter, nests=True),
     list: Kind(3, list, content=_items, fill=list.extend),
     set: Kind(4, set, content=_items, fill=set.update),
     deque: Kind(5, lambda most: deque(maxlen=most), lambda value: [value.maxlen], _items, deque.extend),
@@ -79,68 +110,10 @@ BUILT_IN: Final[dict[type, Kind]] = {
     date: Kind(12, date.fromordinal, lambda value: [value.toordinal()]),
     time: _moment(13, time),
     datetime: _moment(14, datetime),
-    timedelta: Kind(15, timedelta, lambda value: (value.days, value.seconds, value.microseconds)),
-    timezone: Kind(16, timezone, lambda value: value.__getinitargs__()),
-    ZoneInfo: Kind(17, ZoneInfo, lambda value: [value.key]),
+    timedelta: Kind(15, _cached(timedelta), lambda value: (value.days, value.seconds, value.microseconds)),
+    timezone: Kind(16, _cached(timezone), lambda value: value.__getinitargs__()),
+    ZoneInfo: Kind(17, ZoneInfo, _zone_key),
 }
-
-
-def kind_of(cls: Any) -> Kind | None:
-    """Returns the kind of an enumeration, a named tuple or a dataclass, and None for any other class."""
-    name = cls.__name__
-    if issubclass(cls, Flag):
-        return Kind(name, cls, lambda value: [value.value])
-    if issubclass(cls, Enum):
-        return Kind(name, cls.__members__.__getitem__, lambda value: [value.name])
-    if issubclass(cls, tuple) and hasattr(cls, "_fields"):
-        return Kind(name, partial(_named_tuple, cls), tuple.__iter__)
-    options = getattr(cls, "__dataclass_params__", None)
-    if options is None or cls.__new__ is not object.__new__:
-        return None
-    empty, parts = partial(object.__new__, cls), partial(_fields_of, [each.name for each in fields(cls)])
-    if options.frozen and options.eq:
-        return Kind(name, lambda *items: _set_fields(empty(), items), parts)
-    if cls.__hash__ is None:  # a key would be hashed before it is filled, or by its address
-        return Kind(name, empty, content=lambda value: _items(parts(value)), fill=_set_fields)
-    return None
-
-
-def _named_tuple(cls: Any, *items: Any) -> Any:
-    """No constructor of the user's runs: it has had its effect on these items already."""
-    if len(items) > len(cls._fields):
-        raise ValueError(f"it has {len(items)} fields")
-    return tuple.__new__(cls, [*items, *(cls._field_defaults[name] for name in cls._fields[len(items) :])])
-
-
-def _fields_of(names: list[str], value: object) -> list[Any]:
-    if others := getattr(value, "__dict__", {}).keys() - names - {"__orig_class__"}:
-        raise ValueError(f"{type(value).__name__}.{min(others)} is not a field. Declare it as one")
-    return [*flat({name: getattr(value, name) for name in names if hasattr(value, name)})]
-
-
-def _set_fields(value: Any, items: Iterable[Any]) -> Any:
-    given, name = paired(items), type(value).__name__
-    for field in fields(value):
-        if field.name in given or field.default is not MISSING:
-            object.__setattr__(value, field.name, given.pop(field.name, field.default))
-        elif field.default_factory is not MISSING:
-            object.__setattr__(value, field.name, field.default_factory())
-        elif field.init:
-            raise Outdated(f"a default for {name}.{field.name}")
-    if given:
-        raise Outdated(f"the field {name}.{min(given)}")
-    return value
-
-
-def refusal_of(cls: type) -> str:
-    if cls is defaultdict:
-        advice = "Even a query changes it by reading, so use dict.setdefault() or a Counter"
-    elif kind_of(cls) is not None:
-        advice = "Name it in the class attribute `stored_types`, and give no other type its name"
-    elif is_dataclass(cls):
-        advice = (
-            "A dataclass must be frozen or unhashable, compare by its fields, and extend no built-in type"
-        )
-    else:
-        advice = "Use numbers, text, bytes, lists, dicts, sets, tuples, dates, enumerations or dataclasses"
-    return f"it has the type {cls.__name__}. {advice}"
+# Format 2 has two more tags. `[DEFINITION, value]` is no item of its container, and gets the next number.
+DEFINITION: Final = 18
+REFERENCE: Final = 19

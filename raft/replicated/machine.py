@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from raft.core.errors import Outdated, Unstorable
 from raft.guard.machine import NOTHING, SHORTAGE, Guarded
+from raft.replicated import notes
 from raft.replicated.calls import FORMAT, Calls
 from raft.replicated.methods import Replicated
 from raft.replicated.values import STEP_BYTES, Reader, Writer
@@ -24,6 +25,7 @@ class ObjectMachine(Guarded):
     """Has a copy of the `first` state, so nobody else can reach its own."""
 
     fingerprint_version = 7  # release 0.6 has a checksum of its places here
+    _shares = False  # the last snapshot that was read has shared values, so no member has release 0.6
 
     def __init__(self, first: Replicated) -> None:
         if not isinstance(first, Replicated):
@@ -31,11 +33,13 @@ class ObjectMachine(Guarded):
         self.calls = Calls(type(first))
         self.values = self.calls.values
         attributes = {name: each for name, each in vars(first).items() if name != "__orig_class__"}
-        self.first = self.values.encode([attributes], "self")
+        self.first = self.values.whole(Writer(self.values, [attributes], "self"))
         self.state = object.__new__(type(first))
         self.reset()
         self.command_version = getattr(type(first), "command_version", 0)
         self.names = tuple(sorted(attributes))
+        self._first_scans = {name: list(self.values.scan([each], name)) for name, each in attributes.items()}
+        self._notes = notes.written(dict.fromkeys(self.values.by_name.values()))
         self.places = self.values.places | {f"self.{name}" for name in self.names}
         self._tried: set[str] = {""}
         # Methods see no variable of the thread that happens to run them, such as its rounding of decimals.
@@ -43,6 +47,7 @@ class ObjectMachine(Guarded):
 
     def reset(self) -> None:
         object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
+        self._retired: frozenset[str] = frozenset()  # attributes that only another program's __init__ sets
         self.steps = len(self.first) // STEP_BYTES
 
     def describe(self, body: bytes) -> str:
@@ -99,25 +104,43 @@ class ObjectMachine(Guarded):
         return [run(self.calls.run, self.state, body, is_command=False)[1] for body in bodies]
 
     def _content(self) -> list[Any]:
-        return [dict(sorted(vars(self.state).items())), self.names]
+        """The attributes, and then the names that an __init__ has known, with the notes for a reader."""
+        attributes = dict(sorted(vars(self.state).items()))
+        known = sorted({*self.names, *self._retired.intersection(attributes)})
+        return [attributes, (*known, self._notes)]
 
     def writer(self) -> Writer:
+        """Refuses only what no release can store, so it does the same at each replica."""
         return Writer(self.values, self._content(), "self")
 
     def scan(self, places: frozenset[str] | None = None) -> Iterator[int | None]:
-        """Leaves out each attribute and field that is in `self.places`, but not in `places`."""
-        left_out = frozenset() if places is None else self.places - places
-        attributes = {
-            name: each for name, each in self._content()[0].items() if f"self.{name}" not in left_out
+        """Of the attributes and fields that an __init__ or a type declares, only those in `places` count."""
+        places, declared = self.places if places is None else places, self._retired.union(self.names)
+        attributes = sorted(vars(self.state).items())
+        counted = {
+            name: each for name, each in attributes if name not in declared or f"self.{name}" in places
         }
-        for step, fingerprint in enumerate(self.values.scan([attributes], "self")):
+        for step, fingerprint in enumerate(self.values.scan([counted], "self", places)):
             self.steps = max(self.steps, step) if fingerprint is None else step
             yield fingerprint
 
     def snapshot(self) -> Iterator[bytes]:
         yield SNAPSHOT_HEAD
-        for data in self.writer().slices():
+        attributes, _ = content = self._content()
+        if self._shares:  # from the start, or each restore would add a copy of the first occurrences
+            writer = Writer(self.values, content, "self", waste_bytes=0)
+        else:
+            writer = self.values.writer(content, "self", is_for_all=True)
+        for data in writer.slices():
             yield from (data, b"")
+        spare = writer.spare()
+        for name, first in self._first_scans.items():
+            if name in attributes and not writer.is_shared(attributes[name]):
+                for step in islice(self.values.scan([attributes[name]], name), 2 * len(first)):
+                    yield b""
+                    if step == first[-1]:
+                        spare.add(f"self.{name}")
+        yield notes.trailer((), frozenset(spare))
 
     def restorer(self) -> Restorer:
         return _Restorer(self)
@@ -126,7 +149,7 @@ class ObjectMachine(Guarded):
 class _Restorer:
     def __init__(self, machine: ObjectMachine) -> None:
         self._machine = machine
-        self._reader = Reader(machine.values)
+        self._reader = Reader(machine.values, notes_in=_notes_in)
         self._size_bytes = 0
 
     def feed(self, data: bytes) -> None:
@@ -139,9 +162,24 @@ class _Restorer:
     def finish(self) -> None:
         """An attribute that the writer's __init__ did not know has its first value, as after a replay."""
         machine = self._machine
-        attributes, known = self._reader.finish()
+        attributes, known = self._reader.finish(self._drop_unused)
         if added := set(machine.names).difference(known, attributes):
             (first,) = machine.values.decode(machine.first)
             attributes |= {name: first[name] for name in sorted(added)}
         object.__setattr__(machine.state, "__dict__", attributes)
+        machine._retired = frozenset(attributes).intersection(known).difference(machine.names)
+        machine._shares = self._reader.shares
         machine.steps = self._size_bytes // STEP_BYTES
+
+    def _drop_unused(self, content: list[Any], spare: frozenset[str]) -> None:
+        """Any other attribute stays. The snapshot may be an older program's, and a command may migrate it."""
+        attributes, _ = content
+        for name in set(attributes).difference(self._machine.names):
+            if f"self.{name}" in spare:
+                del attributes[name]
+
+
+def _notes_in(content: list[Any]) -> bytes:
+    """Release 0.6 takes them for the name of an attribute that is gone."""
+    _, known = content
+    return next((each for each in known if type(each) is bytes), b"")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache, update_wrapper
 from types import MethodType
 from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
@@ -18,8 +18,11 @@ Result = TypeVar("Result", covariant=True)
 class Replicated:
     """Derive your class from this one. The attributes of its object are the replicated state."""
 
-    stored_types: ClassVar[Sequence[type]] = ()
-    """Dataclasses, enumerations and named tuples of your values, if your module has no names for them."""
+    stored_types: ClassVar[Sequence[type] | Mapping[str, type]] = ()
+    """Dataclasses, enumerations and named tuples of your values, if your module has no names for them.
+
+    A mapping also says under which name each is stored: `{"Order": Purchase}` renames a type.
+    """
 
     if TYPE_CHECKING:  # what replicate() returns has these, too
 

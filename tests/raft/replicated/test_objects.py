@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 import pytest
+from pydantic import TypeAdapter, ValidationError
 
 from actors import MemoryNetwork
 from raft import Expired, Fenced, MemoryStorage, ShuttingDown, Unstorable
@@ -295,3 +296,11 @@ def test_old_replicas_serve_until_a_new_call_and_again_after_their_upgrade(news)
         world.restart(name)
         assert world.at(name).get("tea") == 5
     world.check()
+
+
+def test_an_exception_that_cannot_be_copied_keeps_its_message():
+    with pytest.raises(ValidationError) as raised:
+        TypeAdapter(int).validate_python("tea")
+    calls = ObjectMachine(Stock()).calls
+    with pytest.raises(RuntimeError, match=r"(?s)ValidationError: .*valid integer"):
+        calls.outcome(calls.failure(raised.value))

@@ -102,8 +102,9 @@ def test_the_constructor_of_a_named_tuple_does_not_run_again():
     assert values.decode(values.encode([Cents(1)], "x")) == [(100, 0)]
 
 
-def test_a_new_field_gets_its_default_and_stops_an_older_reader():
+def test_a_new_field_gets_its_default_and_stops_an_older_reader_once_it_is_used():
     old = make_dataclass("Box", ["content"])
     assert VALUES.decode(Values([old]).encode([old(1)], "x")) == [Box(1, [])]
+    assert Values([old]).decode(VALUES.encode([Box(1)], "x")) == [old(1)]
     with pytest.raises(Outdated, match=r"Box\.tags"):
-        Values([old]).decode(VALUES.encode([Box(1)], "x"))
+        Values([old]).decode(VALUES.encode([Box(1), Box(2, ["new"])], "x"))
