@@ -11,7 +11,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, HeldByAnother, Lock, NotHeld
 from kvstore.client.locks import tenure
-from kvstore.recipes import Queue, ReadLock, WriteLock
+from kvstore.recipes import Queue, RateLimit, ReadLock, WriteLock
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import Plan
 from tests.kvstore.recipes.faces import WAIT_SECONDS
@@ -114,14 +114,20 @@ def test_a_lost_job_does_not_come_back(client):
         assert job.id == late.id
 
 
-def test_a_decorated_function_may_not_return_work_that_has_yet_to_run(client):
-    def rows():
-        yield
-
-    for make in (lambda: asyncio.sleep(0), lambda: rows()):
-        with pytest.raises(TypeError, match="would run after the lock is released"):
-            client.lock("/it")(make)()
+def test_a_decorated_function_may_not_return_a_coroutine(client):
+    with pytest.raises(TypeError, match="would run after the lock is released"):
+        client.lock("/it")(lambda: asyncio.sleep(0))()
     assert client.prefix("/it/").count == 0
+
+
+def test_a_returned_generator_gets_one_warning_under_a_lock_and_none_under_a_rate_limit(client, caplog):
+    def rows():
+        yield 1
+
+    for decorator, warnings in (RateLimit(client, "/rate", 10), 0), (client.lock("/it"), 1):
+        fetch = decorator(lambda: rows())
+        assert [*fetch(), *fetch()] == [1, 1]
+        assert caplog.text.count("event=generator_returned") == warnings
 
 
 @ALL_KINDS
