@@ -74,7 +74,7 @@ RECIPES = {
     ),
     "Counter": Recipe(partial(Counter, name="/x"), method="add", left=1, counted=int),
     "RateLimit": Recipe(
-        partial(RateLimit, name="/x", limit=1000), left=1, counted=lambda value: len(value.split())
+        partial(RateLimit, name="/x", limit=1000), left=1, counted=lambda value: len(value.split()[1:])
     ),
 }
 HOLDERS = [name for name, recipe in RECIPES.items() if recipe.counted is None]

@@ -1,0 +1,79 @@
+"""The callers of one client that want to change the same key. They take turns, and so never collide.
+
+May know: threads, event loops and steps; no key. A line only saves requests: each change of the key is still
+made on the condition that the key is unchanged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Hashable
+from typing import Any, Self
+from weakref import WeakValueDictionary
+
+from kvstore.client.steps import FOREVER, Steps
+from kvstore.recipes.background_steps import Bell
+from kvstore.recipes.recipe_base import is_awaited
+
+_lines: WeakValueDictionary[Hashable, Any] = WeakValueDictionary()  # a line lasts while it has callers
+
+
+class Caller:
+    """One call of a recipe's method."""
+
+    __slots__ = ("bell", "is_sent_away", "until")
+
+    def __init__(self, client: Any, until: float = FOREVER) -> None:
+        self.bell = Bell(client)
+        self.until = until  # the end of its patience, by the clock of the recipe
+        self.is_sent_away = False
+
+
+class Line:
+    """Callers in the order of their arrival. Only the first one sends requests."""
+
+    def __init__(self) -> None:
+        self.mutex = threading.RLock()  # the collector may end a caller while its thread has the mutex
+        self._callers: dict[Caller, None] = {}
+
+    @classmethod
+    def of(cls, client: Any, *subject: Hashable) -> Self:
+        """Returns the line for a subject, whichever object of the recipe asks. The callers of a parent
+        process or of another event loop may never go on, so those have other lines."""
+        loop = asyncio._get_running_loop() if is_awaited(client) else None
+        line: Self = _lines.setdefault((id(cls), id(client), id(loop), os.getpid(), *subject), cls())
+        return line
+
+    def __len__(self) -> int:
+        return len(self._callers)
+
+    def callers(self) -> list[Caller]:
+        with self.mutex:
+            return list(self._callers)
+
+    def is_first(self, caller: Caller) -> bool:
+        with self.mutex:
+            return next(iter(self._callers), None) is caller
+
+    def join(self, caller: Caller) -> None:
+        with self.mutex:
+            self._callers[caller] = None
+
+    def wait(self, caller: Caller, seconds_left: Callable[[], float]) -> Steps[bool]:
+        """Returns True when the caller is first, and False if it was sent away or has no time left."""
+        yield from caller.bell.wait_until(lambda: caller.is_sent_away or self.is_first(caller), seconds_left)
+        return self.is_first(caller)
+
+    def leave(self, caller: Caller) -> None:
+        with self.mutex:
+            self._callers.pop(caller, None)
+            if (first := next(iter(self._callers), None)) is not None:
+                first.bell.ring()
+
+    def send_away(self, caller: Caller) -> None:
+        with self.mutex:
+            self._callers.pop(caller, None)
+            caller.is_sent_away = True
+            caller.bell.ring()
