@@ -7,11 +7,12 @@ own, so threads and tasks can share the recipe.
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Never, overload
 
-from kvstore.client.arguments import Seconds, check_function, to_seconds
+from kvstore.client.arguments import Seconds, check_function, to_seconds, wrong
 from kvstore.client.blocking import locks as blocking
 from kvstore.client.faces import Entering, Face
 from kvstore.client.fork import OfOneProcess, notice_fork
@@ -185,6 +186,13 @@ class Held(Recipe[Face], OfOneProcess):
         """Returns a compare for a transaction, which fails as soon as this object may be lost."""
         compare: Compare = self._held.is_held()
         return compare
+
+
+def checked_attempts(max_attempts: int | None) -> float:
+    """Returns the option `max_attempts` as a number, which is infinite if there is no limit."""
+    if max_attempts is not None and (type(max_attempts) is not int or max_attempts < 1):
+        raise ValueError(wrong("max_attempts", max_attempts, "a whole number from 1 on, or None"))
+    return max_attempts or math.inf
 
 
 def new_lock(

@@ -27,8 +27,16 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import FOREVER, Ask, Change, Sleep, Steps
-from kvstore.errors import AssentError, LeaseNotFound, NotApplied, QuotaExceeded, SpaceExceeded, TooLarge
-from kvstore.recipes.lease_holding_base import Held, new_lock
+from kvstore.errors import (
+    AssentError,
+    LeaseNotFound,
+    MaybeApplied,
+    NotApplied,
+    QuotaExceeded,
+    SpaceExceeded,
+    TooLarge,
+)
+from kvstore.recipes.lease_holding_base import Held, checked_attempts, new_lock
 from kvstore.recipes.queue_keys import (
     CLAIM,
     MAX_JOB_BYTES,
@@ -38,7 +46,7 @@ from kvstore.recipes.queue_keys import (
     death_of,
     time_text,
 )
-from kvstore.recipes.recipe_base import Deadline, Do, Recipe, commit, is_awaited, numbers_of
+from kvstore.recipes.recipe_base import Deadline, Do, Recipe, commit, is_awaited, numbers_of, pause_after
 from kvstore.recipes.time_limit import TimeLimit, checked_limit
 
 if TYPE_CHECKING:
@@ -50,6 +58,8 @@ _PAGE_KEYS: Final = 100
 _MIN_SECONDS: Final = 0.05  # between two looks for a delayed job, so that one that cannot move costs little
 _KNOWS_DELAYS: Final = b"delays"  # the value of a worker that waits; those of version 0.2 have none
 _STAND_IN_SECONDS: Final = 1.0  # how often the worker behind one of version 0.2 looks for delayed jobs
+_MAX_MOVES: Final = 200  # transactions that move delayed jobs before one look
+_UNDO_SECONDS: Final = 2.0  # for each request that takes back the attempt of an unused claim
 _NO_OUTCOME: Final = "its last worker died, lost its claim or gave the job back"
 
 
@@ -72,7 +82,8 @@ class Queue(Recipe[Face]):
     that worker loses its claim. Each worker follows its own options.
 
     A delayed job returns to its place in the order when the clock of a worker says that it is due. Only the
-    first waiting worker watches for jobs: if it is killed, the others may wait for `ttl_seconds`, too.
+    first waiting worker watches for jobs: if it is killed, the others may wait for `ttl_seconds`, too. If
+    more than 10 000 jobs become due together, a take() considers those that were due first.
 
     A put takes up to 128 values. A job with a delay or a limit of attempts has at most 1 555 000 bytes. A
     larger one that was put without either may be too large to wait, or to move to `dead`. A quota on the path
@@ -95,12 +106,10 @@ class Queue(Recipe[Face]):
         ttl_seconds = to_seconds("ttl_seconds", ttl_seconds)
         retry_seconds = _to_wait("retry_seconds", retry_seconds)
         max_retry_seconds = _to_wait("max_retry_seconds", max_retry_seconds)
-        if max_attempts is not None and (type(max_attempts) is not int or max_attempts < 1):
-            raise ValueError(wrong("max_attempts", max_attempts, "a whole number from 1 on, or None"))
         self._ttl_seconds = ttl_seconds
         self._retry_seconds = float(retry_seconds)
         self._max_retry_seconds = float(max(max_retry_seconds, retry_seconds))
-        self._max_attempts = max_attempts or math.inf
+        self._max_attempts = checked_attempts(max_attempts)
         self._max_seconds = checked_limit(max_seconds)
         self._places = QueueKeys(self._name)
 
@@ -163,7 +172,7 @@ class Queue(Recipe[Face]):
     def take(
         self, *, wait_seconds: Seconds = float("inf"), on_lost: Callable[[], object] | None = None
     ) -> Steps[Job[Face]]:
-        """Waits for a free job, and claims it. Raises QueueEmpty after `wait_seconds`.
+        """Waits for a free job, and claims it. Raises QueueEmpty if none is free after `wait_seconds`.
 
         `on_lost` is called when another worker may take the job, as for Client.lock().
         """
@@ -398,16 +407,29 @@ class _Claim(Place):
         super().__init__(name + b"/takers", _KNOWS_DELAYS, lease, timeout_seconds)
         self._places = QueueKeys(name)
         self._due_seconds = math.inf  # from the last look at the jobs until a delayed one is due
+        self._saw_free = False  # that look found a free job
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Claims the first free job. If there is none, or another worker was faster, the worker first waits
         until it is at the head of the line."""
         if (yield from self._claim_free(seconds_left)):
             return
-        yield from self._wait_in_line(seconds_left)
+        if seconds_left() > 0:
+            with suppress(HeldByAnother):
+                yield from self._wait_in_line(seconds_left)
+                while not (yield from self._claim_free(seconds_left)):
+                    change = Change(self._places.watched, self.revision + 1, is_prefix=True, puts=True)
+                    yield self._bounded(change, seconds_left(), self._due_seconds)
+                return
+        elif not self._saw_free:
+            raise HeldByAnother(self._places.jobs)
+        # The time is up, but only a look that finds no free job may say that there is none.
+        attempts = 0
         while not (yield from self._claim_free(seconds_left)):
-            change = Change(self._places.watched, self.revision + 1, is_prefix=True, puts=True)
-            yield self._bounded(change, seconds_left(), self._due_seconds)
+            if not self._saw_free:
+                raise HeldByAnother(self._places.jobs)
+            attempts += 1
+            yield pause_after(2 * attempts)
 
     def _wait_in_line(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """A worker of version 0.2 does not know delayed jobs, so the one behind it moves them."""
@@ -428,7 +450,10 @@ class _Claim(Place):
 
     def _move_due(self, seconds_left: Callable[[], float]) -> Steps[None]:
         with suppress(SpaceExceeded):  # the free jobs go first, which makes room
-            yield from self._places.move_due(self._answer_seconds(seconds_left()))
+            now = yield Sleep()
+            for _ in range(_MAX_MOVES):  # all of them, because the last may have the best priority
+                if not (yield from self._places.move_due(now, self._answer_seconds(seconds_left()))):
+                    return
 
     def _commit(self, tree: Tree, seconds_left: Callable[[], float]) -> Steps[Any]:
         return (yield Ask(transaction_call(tree), self._answer_seconds(seconds_left())))
@@ -436,6 +461,7 @@ class _Claim(Place):
     def _claim_free(self, seconds_left: Callable[[], float]) -> Steps[bool]:
         """Claims the first free job. Returns False if there is none, or if another worker was faster."""
         free = yield from self._first_free(seconds_left)
+        self._saw_free = free is not None
         if free is None:
             return False
         claim = free + CLAIM
@@ -454,6 +480,13 @@ class _Claim(Place):
             claimed: TxnResult = yield from self._commit(tree, seconds_left)
         except LeaseNotFound:
             raise NotHeld(self.key) from None
+        except GeneratorExit:  # nobody carries out steps any more
+            raise
+        except BaseException as error:
+            if isinstance(error, MaybeApplied) or not isinstance(error, AssentError):
+                with suppress(AssentError, ValueError):
+                    yield from self._take_back_attempt(free)
+            raise
         if not claimed.succeeded:
             return False
         found: list[Any] = claimed.results[3:]
@@ -463,6 +496,17 @@ class _Claim(Place):
         self.tried, self.death = sum(numbers_of(tried)), next(iter(deaths), None)
         self.attempt = self.tried + job.version - 1
         return True
+
+    def _take_back_attempt(self, job_key: bytes) -> Steps[None]:
+        """The claim may have been made, but the program never sees the job."""
+        is_own = Compare.lease(job_key + CLAIM, "=", self._lease.id)
+        key = self._places.tried + self._places.id_of(job_key)
+        # The delete makes this a write, which cannot overtake the claim.
+        look = Tree((is_own,), (Operation.get(key), Operation.delete(self.key)))
+        seen = yield Ask(transaction_call(look), _UNDO_SECONDS)
+        if seen.succeeded:
+            fewer = Operation.put(key, str(sum(numbers_of(seen.results[0])) - 1))
+            yield Ask(transaction_call(Tree((is_own,), (fewer,))), _UNDO_SECONDS)
 
     def _first_free(self, seconds_left: Callable[[], float]) -> Steps[bytes | None]:
         """Reads the jobs in their order, up to the first one that is not followed by a claim."""

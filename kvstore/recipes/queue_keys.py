@@ -114,10 +114,10 @@ class QueueKeys:
         now: float = yield Sleep()
         return self._time_of(next_delayed.items[0].key) - now
 
-    def move_due(self, timeout_seconds: float) -> Steps[None]:
+    def move_due(self, now: float, timeout_seconds: float) -> Steps[bool]:
         """Moves the earliest of the jobs whose time has come to the others, unless another worker is
-        faster."""
-        end = self.later_key(b"", (yield Sleep()))
+        faster. Returns whether more may be left."""
+        end = self.later_key(b"", now)
         read = kv.range_call((self.later, end), "linearizable", limit=MOVED_JOBS, uncounted=True)
         due: list[KeyValue] = (yield Ask(read, timeout_seconds)).items
         compares: list[Compare] = []
@@ -132,6 +132,7 @@ class QueueKeys:
             moves += Operation.delete(item.key), Operation.put(self.jobs + job_id, item.value)
         if moves:
             yield Ask(transaction_call(Tree(tuple(compares), tuple(moves))), timeout_seconds)
+        return len(due) == MOVED_JOBS or len(compares) < len(due)
 
     def cancel(self, job_id: bytes) -> Steps[bool]:
         """Deletes a job that is free or delayed."""

@@ -169,11 +169,10 @@ def test_a_worker_that_is_late_to_move_a_job_does_not_bring_it_back(client, cloc
     queue = Queue(client, "/queue")
     queue.put("a", delay_seconds=1)
     clock.now += 2
-    late = QueueKeys(b"/queue").move_due(WAIT_SECONDS)
+    late = QueueKeys(b"/queue").move_due(clock.now, WAIT_SECONDS)
 
     def overtaken():
-        read = late.send((yield next(late)))
-        move = late.send((yield read))
+        move = late.send((yield next(late)))
         queue.take(wait_seconds=0).done()
         yield move
 
