@@ -2,11 +2,13 @@
 
 May know: the queue of the client's locks. The keys are:
 
+- `<name>/line/<size>/<lease>`: a place in a semaphore of `size` slots. Only a client with a slot becomes a
+  member, so no round has more, and those that wait for later rounds wake nobody.
 - `<name>/members/<lease>`: a member, which waits or takes part in the round. The value names the size.
 - `<name>/round`: exists while a round goes on. A member puts it when it sees `size` members. The last one
   that leaves deletes it. Nobody joins in between.
 
-All clients wait for this one key, so each wakes once when the round begins, and once when it ends. If the
+All members wait for this one key, so each wakes once when the round begins, and once when it ends. If the
 last member is killed, nobody deletes the key. So waiting clients check again after one lease TTL.
 """
 
@@ -17,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from kvstore.client.arguments import Seconds, wrong
-from kvstore.client.errors import NotHeld
+from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.faces import Face
 from kvstore.client.locks.contenders import contends, find_all
 from kvstore.client.locks.queue import KeptLease, Place, PlaceMaker
@@ -26,6 +28,7 @@ from kvstore.client.results import KeyValue
 from kvstore.client.steps import FOREVER, Ask, Change, Steps
 from kvstore.errors import LeaseNotFound, NotApplied
 from kvstore.recipes.lease_holding_base import Holding
+from kvstore.recipes.semaphore import Slot
 from kvstore.recipes.sizes import check_size, size_of, size_value
 
 
@@ -41,10 +44,11 @@ class RoundNotBegun(NotApplied):
 
 class DoubleBarrier(Holding[Face]):
     """The body of `with barrier` begins when `size` clients are there, and the block ends when all have
-    finished. Then the next round can begin.
+    finished. Then the next round can begin, with the `size` clients that have waited longest.
 
-    A member that is killed counts as finished when its lease ends. After an exception in its body, a member
-    leaves without waiting for the others. Entering raises SizesDiffer if earlier members name another size.
+    A member that is killed counts as finished when its lease ends. Until then it counts as present, even if
+    its program has started again. After an exception in its body, a member leaves without waiting for the
+    others. Entering raises SizesDiffer if earlier members name another size.
     """
 
     _kind = "membership"
@@ -122,6 +126,7 @@ class _Member(Place):
         self._size = size
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        yield from self._wait_for_slot(seconds_left)
         while not (yield from self._join_next(seconds_left)):
             former = yield from _end_round(self._name, self._answer_seconds(seconds_left()))
             if former is not None:
@@ -129,6 +134,15 @@ class _Member(Place):
         yield from self._count_members(seconds_left)
         while not (yield from self._has_begun(seconds_left)):
             yield self._change_of_round(self.revision, seconds_left)
+
+    def _wait_for_slot(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        """The slot has the member's lease, and ends with it."""
+        line = b"%s/line/%d" % (self._name, self._size)
+        slot = Slot(line, b"", self._lease, self._timeout_seconds, size=self._size)
+        try:
+            yield from slot.wait_for_turn(seconds_left)
+        except HeldByAnother:
+            raise RoundNotBegun(self._name) from None
 
     def leave(self) -> Steps[None]:
         yield from _end_round(self._name, self._timeout_seconds)

@@ -61,10 +61,10 @@ class Semaphore(Holding[Face]):
         self._size = size
 
     def _places(self) -> tuple[bytes, PlaceMaker]:
-        return self._name, partial(_Slot, size=self._size)
+        return self._name, partial(Slot, size=self._size)
 
 
-class _Slot(Place):
+class Slot(Place):
     """A contender's place. It has its turn when fewer than `size` others are before it."""
 
     _needs_values = True

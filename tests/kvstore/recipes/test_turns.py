@@ -172,7 +172,8 @@ def test_members_wake_once_when_their_round_begins_and_once_when_it_ends():
     following = [Contender(store, name=name, make_place=make_place) for _ in range(SIZE)]
     finished = []
     for member in members:
-        assert go_on(rng, [*finished, *following]) == 0
+        assert go_on(rng, finished) == 0
+        assert go_on(rng, following) <= 2, "the first gets a slot, and the next is first"
         store.revoke(member.id)
         leaves = waiter(store, member.place.leave())
         go_on(rng, [leaves])
