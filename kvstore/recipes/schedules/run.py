@@ -5,6 +5,7 @@ May know: the client's locks, which renew and watch the run's key, and the keys 
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
@@ -38,6 +39,15 @@ _AGAIN_SECONDS: Final = 0.2
 
 def moment(time_ms: int) -> datetime:
     return datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
+
+
+def is_failure(error: BaseException) -> bool:
+    """Whether work that raised this has failed, and was not interrupted. CancelledError also leaves work that
+    awaits a helper which it has cancelled."""
+    if isinstance(error, asyncio.CancelledError):
+        task = asyncio.current_task() if asyncio._get_running_loop() else None
+        return task is None or not task.cancelling()
+    return isinstance(error, Exception)
 
 
 class Run(Held[Face]):
@@ -165,7 +175,7 @@ class Run(Held[Face]):
             return
         if error is None:
             yield from self._record_outcome("")
-        elif isinstance(error, Exception):
+        elif is_failure(error):
             with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
                 yield from self._record_outcome(f"{type(error).__name__}: {error}".removesuffix(": "))
         else:

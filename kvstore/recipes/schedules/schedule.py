@@ -33,12 +33,13 @@ from kvstore.client.steps import Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, ClientClosed
 from kvstore.recipes.background_steps import Background, Bell
+from kvstore.recipes.lease_holding_base import checked_attempts
 from kvstore.recipes.recipe_base import Deadline, Recipe, is_awaited, pause_after
 from kvstore.recipes.schedules.cluster_clock import clock_of
 from kvstore.recipes.schedules.function import Call, JobFunction
 from kvstore.recipes.schedules.keys import CLOCK, job_path, look
 from kvstore.recipes.schedules.program_exit import Patient, before_exit_handlers
-from kvstore.recipes.schedules.run import OUTAGES, Run, claim
+from kvstore.recipes.schedules.run import OUTAGES, Run, claim, is_failure
 from kvstore.recipes.schedules.state import MAX_CHARACTERS, MAX_RUNS, JobState, Plan
 from kvstore.recipes.schedules.timetable import MAX_SECONDS, Timetable
 from kvstore.recipes.schedules.watches import Listener
@@ -63,7 +64,9 @@ class Schedule(Recipe[Face], OfOneProcess):
       latest is run only within `grace_seconds`.
     - `overlap`: a due time during a run has to "wait", and then counts as missed. "skip" drops it, and
       "allow" runs it at once.
-    - `died`: a run whose worker was silent for `ttl_seconds` is lost with "skip", and repeated with "retry".
+    - `died`: a run whose worker was silent for `ttl_seconds` is lost with "skip", and repeated with "retry":
+      at once, then after 1 s, 2 s, 4 s and so on up to 300 s. Meanwhile it counts for `overlap`.
+    - `max_attempts`: a run that has died this often is not repeated. Each worker follows its own number.
     - `max_seconds`: a run that takes longer loses its claim, and has failed. A task is cancelled. A thread
       cannot be killed, so the next run may begin beside it.
     - `exit_seconds`: how long a program that ends waits for its runs. Those that take longer count as dead.
@@ -97,6 +100,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         missed: Literal["latest", "all", "skip"] = "latest",
         overlap: Literal["wait", "skip", "allow"] = "wait",
         died: Literal["skip", "retry"] = "skip",
+        max_attempts: int | None = None,
         grace_seconds: Seconds = 60.0,
         ttl_seconds: Seconds = 10.0,
         max_seconds: Seconds | None = None,
@@ -121,6 +125,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         self._plan = Plan(timetable.text, zone, missed, overlap, died, math.ceil(grace_seconds * 1000))
         self._ttl_seconds = ttl_seconds
         self._max_seconds = checked_limit(max_seconds)
+        self._max_attempts = checked_attempts(max_attempts)
         self._exit_seconds = exit_seconds
         self._worker = worker[:MAX_CHARACTERS]
         self._has_threads = not is_awaited(client)
@@ -170,7 +175,7 @@ class Schedule(Recipe[Face], OfOneProcess):
             now_ms = self._clock.now_ms()
             state = seen.state() or JobState(self._plan, self._plan.timetable().after(now_ms))
             self._agree(state, now_ms)
-            entry, run = state.take(seen.alive, now_ms), None
+            entry, run = state.take(seen.alive, now_ms, self._max_attempts), None
             if entry is not None:
                 if not may_claim():
                     return None
@@ -183,7 +188,8 @@ class Schedule(Recipe[Face], OfOneProcess):
             if is_stored:
                 self._has_stored_plan = True
                 is_idle = run is None and (state.paused or state.is_busy())
-                self._next_ms = math.inf if is_idle else state.next_ms
+                again_ms = state.next_attempt_ms(seen.alive)
+                self._next_ms = min(again_ms, math.inf if is_idle else state.next_ms)
                 return run
             yield pause_after(attempts)
 
@@ -373,10 +379,10 @@ class Schedule(Recipe[Face], OfOneProcess):
     def _perform(self, function: JobFunction, run: Run[Face]) -> Steps[None]:
         try:
             yield Call(function, run)
-        except asyncio.CancelledError:
-            _log_abandoned(run)
-            raise
-        except Exception as error:
+        except (Exception, asyncio.CancelledError) as error:
+            if not is_failure(error):
+                _log_abandoned(run)
+                raise
             if not (run.why_ended and isinstance(error, NotHeld)):
                 client_log().exception("event=run_failed job=%r due=%s", run.name, run.due.isoformat())
         finally:

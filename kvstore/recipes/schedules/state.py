@@ -7,6 +7,7 @@ these classes are the fields of the JSON, which docs/recipes/keys.md describes.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Container
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
@@ -18,6 +19,8 @@ MARK: Final = "assent_schedule"  # its value is the number of the format
 MAX_RUNS: Final = 100  # of one job at a time
 MAX_FORMER: Final = 20  # replaced schedules whose due times are still owed
 MAX_CHARACTERS: Final = 200  # of an error, and of the name of a worker
+FIRST_PAUSE_MS: Final = 1000  # before the third attempt at a due time; it doubles
+LONGEST_PAUSE_MS: Final = 300_000
 CHOICES: Final = {
     "missed": ("latest", "all", "skip"),
     "overlap": ("wait", "skip", "allow"),
@@ -69,8 +72,15 @@ class Entry:
     worker: str = ""
     lease: str = ""  # the last part of the run's key
     outcome: str = "running"  # or "ok", "failed", "died"
-    duration_ms: int = 0  # only of "ok" and "failed"
+    duration_ms: int = 0  # of "ok" and "failed". Of a dead run that waits: until its death was noticed
     error: str = ""  # of a run that is still "running": why it is being ended
+
+    def again_ms(self) -> int:
+        """When this run is repeated, once it is dead. A single death costs no time."""
+        if self.attempt < 2:
+            return 0
+        pause_ms = min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS << min(self.attempt - 2, 20))
+        return self.started_ms + self.duration_ms + pause_ms
 
 
 @dataclass(slots=True)
@@ -150,13 +160,16 @@ class JobState:
         """Whether a further run has to wait for the end of another."""
         return len(self.running) >= (MAX_RUNS if self.plan.overlap == "allow" else 1)
 
-    def take(self, alive: Container[str], now_ms: int) -> Entry | None:
+    def take(self, alive: Container[str], now_ms: int, max_attempts: float = math.inf) -> Entry | None:
         """Returns the run that is to begin now, if there is one, and counts it as claimed. The caller adds
         it to `running`. `alive` has the leases of the runs whose keys exist."""
         for entry in [entry for entry in self.running if entry.lease not in alive]:
-            if self.plan.died == "skip" or entry.error:
+            if self.plan.died == "skip" or entry.error or entry.attempt >= max_attempts:
                 self.bury(entry)
-            elif not self.paused or entry.manual or self.requested:
+            elif entry.again_ms() and not entry.duration_ms:  # the pause begins now, for all workers
+                noticed = replace(entry, duration_ms=max(1, now_ms - entry.started_ms))
+                self.running[self.running.index(entry)] = noticed
+            elif self._may_repeat(entry) and entry.again_ms() <= now_ms:
                 self.end(entry, "died")
                 return Entry(entry.due_ms, now_ms, entry.attempt + 1, entry.manual)
         if self.is_busy():
@@ -171,6 +184,14 @@ class JobState:
             self.requested = False
             return Entry(now_ms, now_ms, manual=True)
         return None
+
+    def _may_repeat(self, entry: Entry) -> bool:
+        return not self.paused or entry.manual or self.requested
+
+    def next_attempt_ms(self, alive: Container[str]) -> float:
+        """Returns when the pause of a dead run ends, or infinity."""
+        dead = (entry for entry in self.running if entry.lease not in alive and self._may_repeat(entry))
+        return min((entry.again_ms() for entry in dead), default=math.inf)
 
     def bury(self, entry: Entry) -> None:
         """Ends a run whose key is gone. One that was being ended has failed, so that nobody repeats it."""
