@@ -68,6 +68,12 @@ class _CronCommand(CommandAfterDashes):
     help="Whether a run is repeated if its worker dies.",
 )
 @click.option(
+    "--max-attempts",
+    type=click.IntRange(1),
+    metavar="NUMBER",
+    help="With --died retry, give up a run that has died this often.",
+)
+@click.option(
     "--grace",
     "grace_seconds",
     type=Seconds(0.001, FAR_SECONDS),
