@@ -196,8 +196,11 @@ class Registration(Recipe[Face], OfOneProcess):
         return self._lease is not None and self._lease.remaining() > 0
 
     def is_held(self) -> Compare:
-        """Returns a compare for a transaction, which fails as soon as others may not find this instance."""
+        """Returns a compare for a transaction, which fails as soon as others may not find this instance.
+        Raises NotHeld if it was never registered."""
         token = self.token
+        if not token:  # the compare would hold for the absent key
+            raise NotHeld(self._name)
         compare = Compare.mod_revision(self._name, "=", token)
         return held_compare(compare, lambda: self.token == token and self.is_registered)
 

@@ -93,10 +93,11 @@ def timetable_of(when: Any, app: Any) -> tuple[str | timedelta, str]:
     days = _field(when.day_of_month, range(1, 32))
     if "*" not in (days, weekdays):
         weekdays = f"+{weekdays}"  # in Celery both must match, in cron either
-    minutes, hours = (
-        _field(when.minute, range(60), may_step=True),
-        _field(when.hour, range(24), may_step=True),
-    )
+    # With a `*`, an expression is due in both passes of a repeated hour, and not in a skipped one. So a list
+    # stays a list, unless the entry is due in each hour.
+    is_hourly = len(when.hour) == 24
+    minutes = _field(when.minute, range(60), star=is_hourly or _has_star(when._orig_minute))
+    hours = _field(when.hour, range(24), star=is_hourly or _has_star(when._orig_hour))
     text = f"{minutes} {hours} {days} {_field(when.month_of_year, range(1, 13))} {weekdays}"
     now = _now_of(when)
     zone = now.tzinfo if when.nowfun else app.timezone
@@ -140,13 +141,18 @@ def _now_of(when: Any) -> Any:
     return now
 
 
-def _field(numbers: set[int], whole: range, *, may_step: bool = False) -> str:
+def _has_star(written: object) -> bool:
+    return isinstance(written, str) and written.startswith("*")
+
+
+def _field(numbers: set[int], whole: range, *, star: bool | None = None) -> str:
+    """With `star`, a step is written as one. With False, not even all numbers become a `*`."""
     ordered = sorted(numbers)
     if not ordered:
         raise ValueError("a field of its crontab is empty")
-    if ordered == list(whole):
+    if ordered == list(whole) and star is not False:
         return "*"
-    if may_step and len(ordered) > 2 and ordered == list(whole[:: ordered[1]]):
+    if star and len(ordered) > 2 and ordered == list(whole[:: ordered[1]]):
         return f"*/{ordered[1]}"
     if len(ordered) > 2 and ordered[-1] - ordered[0] == len(ordered) - 1:
         return f"{ordered[0]}-{ordered[-1]}"

@@ -346,3 +346,14 @@ def test_a_crontab_is_due_when_all_its_fields_match(seed):
     for _, due in zip(range(3), expected):
         time_ms = table.after(int(time_ms))
         assert time_ms == due.timestamp() * 1000
+
+
+@pytest.mark.parametrize(("day", "times"), [((2030, 3, 31), 1), ((2030, 10, 27), 3)])
+def test_a_list_of_minutes_is_due_on_the_days_on_which_the_clocks_change(day, times):
+    app = Celery(set_as_current=False)
+    app.conf.timezone = "Europe/Berlin"
+    table = Timetable(*timetable_of(crontab(minute="0,20,40", hour=2, app=app), app))
+    due_ms = [int(datetime(*day, tzinfo=ZoneInfo("Europe/Berlin")).timestamp()) * 1000]
+    while due_ms[-1] < due_ms[0] + 12 * 3600 * 1000:
+        due_ms.append(table.after(due_ms[-1]))
+    assert len(due_ms[1:-1]) == times
