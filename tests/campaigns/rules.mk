@@ -81,6 +81,11 @@ campaign-schedules: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.schedules --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
 	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/kvstore/recipes/schedules/test_schedule.py -k idle
 
+## [SEEDS=100] Each recipe against a plain model of its guarantee, while programs are paused, cut off
+## and cancelled; about a quarter of an hour
+campaign-recipes: $(VENV)/.test
+	ASSENT_WORLD_SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) tests/kvstore/recipes/promises
+
 ## Send garbage to every socket of a cluster under load, for a minute
 campaign-garbage: $(VENV)/.test
 	ASSENT_GARBAGE_SECONDS=60 $(BIN)/python -m pytest tests/cluster/test_garbage.py
