@@ -23,12 +23,13 @@ _lines: WeakValueDictionary[Hashable, Any] = WeakValueDictionary()  # a line las
 class Caller:
     """One call of a recipe's method."""
 
-    __slots__ = ("bell", "is_sent_away", "until")
+    __slots__ = ("bell", "is_sent_away", "thread", "until")
 
     def __init__(self, client: Any, until: float = FOREVER) -> None:
         self.bell = Bell(client)
         self.until = until  # the end of its patience, by the clock of the recipe
         self.is_sent_away = False
+        self.thread = threading.get_ident()
 
 
 class Line:
@@ -44,6 +45,8 @@ class Line:
         process or of another event loop may never go on, so those have other lines."""
         loop = asyncio._get_running_loop() if is_awaited(client) else None
         line: Self = _lines.setdefault((id(cls), id(client), id(loop), os.getpid(), *subject), cls())
+        if loop is None and any(each.thread == threading.get_ident() for each in line.callers()):
+            return cls()  # a signal handler must not wait for the call that it has interrupted
         return line
 
     def __len__(self) -> int:

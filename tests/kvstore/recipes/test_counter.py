@@ -80,3 +80,10 @@ def test_one_that_adds_all_the_time_leaves_room_for_others(monkeypatch):
 
     carry_out([add_all_the_time(number) for number in range(2)], monkeypatch, seconds=10)
     assert min(added) > max(added) / 4
+
+
+def test_an_addition_that_interrupts_another_of_its_thread_does_not_wait_for_it():
+    """As that of a signal handler."""
+    counter = Counter(NoClient(), "/n")
+    interrupted, handler = Counter.add.__wrapped__(counter), Counter.add.__wrapped__(counter)
+    assert isinstance(next(interrupted), Ask) and isinstance(next(handler), Ask)
