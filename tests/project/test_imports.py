@@ -232,6 +232,10 @@ TABLE = {
     "kvstore/recipes/cache.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
     ),
+    # A forked child has lines of its own.
+    "kvstore/recipes/local_line.py": Room(
+        ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "os", "threading"}
+    ),
     "kvstore/recipes/uwsgi_master.py": Room(("kvstore.client",), PURE | {"os", "sys", "uwsgidecorators"}),
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.durable_files"),
