@@ -37,6 +37,12 @@ TIMEOUT_SECONDS = 2.0  # of the clients, so that many faults outlast it
 _TICK_SECONDS = 1e-6  # each step takes time, so that a wait for a deadline ends
 
 
+async def pass_time(seconds):
+    """Sleeps by the clock of the world, which takes no real time."""
+    assert isinstance(asyncio.get_running_loop(), _Loop)
+    await asyncio.sleep(seconds)
+
+
 class _Loop(asyncio.BaseEventLoop):
     """Tells its program when there is something to do, and never waits by itself."""
 

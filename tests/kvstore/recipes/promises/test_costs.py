@@ -24,7 +24,7 @@ from kvstore.recipes import (
     Settings,
     WriteLock,
 )
-from tests.harness.client_world import SEEDS, new_world
+from tests.harness.client_world import SEEDS, new_world, pass_time
 
 FEW = 10
 ABOUT_TEN = 14
@@ -78,7 +78,7 @@ async def share(client, number):
 async def run_jobs(client, number):
     schedule = Schedule(client, "/it", 1)
     await schedule.start(lambda: None)
-    await asyncio.sleep(3)
+    await pass_time(3)
     await schedule.stop()
 
 

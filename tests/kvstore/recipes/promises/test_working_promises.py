@@ -9,6 +9,7 @@ from itertools import pairwise
 import pytest
 
 from kvstore.recipes import Jobs, Queue, QueueEmpty, Schedule
+from tests.harness.client_world import pass_time
 
 
 class QueueModel:
@@ -102,7 +103,7 @@ def test_the_best_of_many_jobs_that_become_due_comes_first(world):
     async def first():
         await queue.put(*["usual"] * 120, delay_seconds=1)
         await queue.put("urgent", priority=0, delay_seconds=1)
-        await asyncio.sleep(2)
+        await pass_time(2)
         return (await queue.take()).value
 
     assert program.do(first) == b"urgent"
@@ -171,14 +172,14 @@ def test_a_run_that_always_dies_is_repeated_with_growing_pauses_up_to_its_limit(
         begun.append(world.now())
         assert len(begun) < 20 or world.failures.append(AssertionError("no pauses"))
         asyncio.current_task().cancel()
-        await asyncio.sleep(1)
+        await pass_time(1)
 
     assert run_once(world, dies, 25, **options).counts == {"ok": 0, "failed": 0, "died": attempts}
     assert [round(later - one) for one, later in pairwise(begun)] == [0, 1, 2, 4, 8][: attempts - 1]
 
 
 async def cancel_a_helper():
-    helper = asyncio.create_task(asyncio.sleep(3600))
+    helper = asyncio.create_task(pass_time(3600))
     helper.cancel()
     await helper
 
