@@ -9,11 +9,10 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from kvstore import protocol
-from kvstore.copyable_error import CopyableError
+from kvstore import copyable_error, protocol
 
 
-class AssentError(CopyableError):
+class AssentError(copyable_error.CopyableError):
     """The base class. `code` is the protocol's number; None if no node ever sends the error."""
 
     __slots__ = ()

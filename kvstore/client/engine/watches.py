@@ -368,6 +368,14 @@ class Watches:
         call.kind = protocol.READ
         self._ask(watch, call, now)
 
+    def _narrow(self, watch: Watch, now: float) -> None:
+        """Tries a refused tree again without its own key: the user's right may be one to the prefix."""
+        self._leave(watch)
+        watch.leave_out_own_key()
+        self._place(watch, now)
+        if watch.phase is Phase.SUBSCRIBING:
+            self._ask_rights(watch, now)  # so that a second refusal takes no second pause
+
     def _on_rights(self, watch: Watch, call: Call) -> None:
         """Ends the watch of a user that may not read the range. Otherwise subscribes again, as the node knows
         by now that the user may."""
@@ -651,9 +659,7 @@ class Watches:
             for watch, attempt, call in answers:
                 is_denied = watch.attempt == attempt and isinstance(call.error, errors.PermissionDenied)
                 if is_denied and watch.is_tree and not watch.is_established:
-                    self._leave(watch)
-                    watch.leave_out_own_key()  # the user's right may be one to the prefix
-                    self._place(watch, now)
+                    self._narrow(watch, now)
                 elif watch.attempt == attempt and watch.phase is Phase.HISTORY:
                     self._on_history(watch, call, now)
                 elif watch.attempt == attempt and watch.phase is Phase.SUBSCRIBING:
