@@ -20,7 +20,14 @@ FILL_VALUES: Final = 1024  # an even number, so that no key is parted from its v
 FILL_ROUNDS: Final = 8  # for keys whose hash reads a container that has such keys, too
 _BY_TAG: Final = {kind.tag: kind for kind in BUILT_IN.values()}
 _NO_ITEM: Final = object()
-_DAMAGE: Final = (ValueError, TypeError, LookupError, ArithmeticError, msgpack.UnpackException)
+_DAMAGE: Final = (
+    ValueError,
+    TypeError,
+    LookupError,
+    ArithmeticError,
+    AttributeError,
+    msgpack.UnpackException,
+)
 
 
 class _Unknown:
@@ -65,7 +72,7 @@ class Reader:
         try:
             self._fill()
         except _DAMAGE as error:
-            raise self._damage(repr(error)) from error
+            raise self._damage(type(error).__name__) from error
 
     def finish(self, prune: Callable[[list[Any], frozenset[str]], None] | None = None) -> list[Any]:
         """`prune` gets the list and the spare places, and may take out what this program does not need."""
@@ -99,7 +106,7 @@ class Reader:
         try:
             return parsed(next(self._stream, b"")).spare
         except _DAMAGE as error:
-            raise self._damage(repr(error)) from error
+            raise self._damage(type(error).__name__) from error
 
     def _fill(self) -> None:
         """Goes on until all is filled, or the bytes end."""

@@ -48,12 +48,18 @@ class _Plan(NamedTuple):
 class _Frame:
     """A large value whose digest is being taken."""
 
-    __slots__ = ("digest", "items", "mutables", "total", "value")
+    __slots__ = ("_rest", "awaited", "digest", "items", "total", "value")
 
-    def __init__(self, value: Any, label: bytes, items: Iterable[Any], mutables: int) -> None:
-        self.value, self.items, self.digest = value, iter(items), blake2b(label, digest_size=8)
+    def __init__(self, value: Any, label: bytes, items: Iterable[Any]) -> None:
+        self.value, self.digest = value, blake2b(label, digest_size=8)
+        self.items = self._rest = iter(items)
         self.total = 0 if type(value) in (set, frozenset) else None  # a sum has no order
-        self.mutables = mutables  # how many mutable values are open, with this one
+        self.awaited: Any = None  # the item whose frame lies above this one
+
+    def again(self) -> _Frame:
+        """An immutable value is met within itself. A copy of it would be read up to the same item by now."""
+        self.items = chain([self.awaited], self._rest)
+        return self
 
     def add(self, data: bytes) -> None:
         if self.total is None:
@@ -72,6 +78,8 @@ class Scanner:
         """`plans` is a cache for these places."""
         self._types, self._kinds, self._places, self._plans = types, types.by_type, places, plans
         self._done: dict[int, tuple[Any, Any]] = {}  # large values by identity, and what stands for them
+        self._texts: dict[int, bytes] = {}  # the same for long strings
+        self._kept: list[str | bytes] = []  # so that no other gets the identity of one
         self._cycles: dict[int, list[int]] = {}
         self._zone: tuple[Any, Any] = (None, None)  # the last one, and what stands for it
         self._room = self._cost = 0
@@ -79,21 +87,23 @@ class Scanner:
 
     def steps(self, value: Any) -> Iterator[int | None]:
         """Yields None after each step but the last, and then 64 bits."""
-        whole = _Frame(None, b"", [value], 0)
-        stack, pack = [whole], self._pack
-        opened: dict[int, int] = {}  # by identity, with `mutables`
+        whole = _Frame(None, b"", [value])
+        stack, pack = [(whole, 0)], self._pack  # each frame with the number of mutable ones up to it
+        opened: dict[int, tuple[_Frame, int]] = {}  # by identity
         while stack:
-            frame = stack[-1]
+            frame, mutables = stack[-1]
             add = frame.digest.update if frame.total is None else frame.add
             for item in frame.items:
                 if self._cost >= STEP_BYTES:
                     self._cost = 0
                     yield None
                 if (short := self._short(item)) is _LARGE:
-                    is_mutable = self._kinds[type(item)].content is not None
-                    if id(item) not in opened or not (is_mutable or opened[id(item)] == frame.mutables):
-                        stack.append(self._frame(item, frame.mutables + is_mutable))
-                        opened[id(item)] = stack[-1].mutables
+                    is_mutable, outer = self._kinds[type(item)].content is not None, opened.get(id(item))
+                    if outer is None or not (is_mutable or outer[1] == mutables):
+                        frame.awaited = item
+                        inner = self._frame(item) if outer is None else outer[0].again()
+                        opened[id(item)] = inner, mutables + is_mutable
+                        stack.append(opened[id(item)])
                         break
                     short = self._cycles.setdefault(id(item), [_CYCLE, len(self._cycles)])
                 add(pack(short))
@@ -101,27 +111,28 @@ class Scanner:
                 stack.pop()
                 if stack:
                     opened.pop(id(frame.value), None)
-                    stack[-1].add(pack(self._close(frame, whole)))
+                    stack[-1][0].add(pack(self._close(frame, whole)))
                     if self._cost >= STEP_BYTES:
                         self._cost = 0
                         yield None
         yield int.from_bytes(whole.digest.digest())
 
-    def _frame(self, value: Any, mutables: int) -> _Frame:
+    def _frame(self, value: Any) -> _Frame:
         label, _, items = self._apart(self._kinds[type(value)], value)
         self._cost += 8 * VALUE_COST_BYTES
         if type(value) in (set, frozenset):
             items = self._large_last(items)
-        return _Frame(value, self._pack(label), items, mutables)
+        return _Frame(value, self._pack(label), items)
 
     def _close(self, frame: _Frame, whole: _Frame) -> Any:
-        short: Any = [_DIGEST, frame.digest.digest(), frame.total]
-        if id(frame.value) in self._cycles:
-            whole.add(self._pack(short))
-            short = self._cycles[id(frame.value)]
-        self._done[id(frame.value)] = frame.value, short
         self._cost += 4 * VALUE_COST_BYTES
-        return short
+        if (key := id(frame.value)) not in self._done:  # or it has been met again, and was finished there
+            short: Any = [_DIGEST, frame.digest.digest(), frame.total]
+            if key in self._cycles:
+                whole.add(self._pack(short))
+                short = self._cycles[key]
+            self._done[key] = frame.value, short
+        return self._done[key][1]
 
     def _large_last(self, elements: Iterable[Any]) -> Iterator[Any]:
         """Where a cycle is cut must not depend on the order of a set. So records go by their plain fields."""
@@ -139,9 +150,7 @@ class Scanner:
         return [self._short(part) for part in parts if self._is_small(part)]
 
     def _is_small(self, value: Any) -> bool:
-        return type(value) in (str, bytes) or (
-            id(value) not in self._done and self._short(value) is not _LARGE
-        )
+        return id(value) not in self._done and self._short(value) is not _LARGE
 
     def _short(self, value: Any) -> Any:
         """Returns what stands for the value, or _LARGE if its digest is still to be taken."""
@@ -168,13 +177,13 @@ class Scanner:
         self._cost += (len(unfolded) + 1) * VALUE_COST_BYTES
         return unfolded
 
-    def _text(self, text: str | bytes) -> Any:
-        if (done := self._done.get(id(text))) is None:
+    def _text(self, text: str | bytes) -> bytes:
+        if (short := self._texts.get(id(text))) is None:
             data = text.encode(errors="surrogatepass") if isinstance(text, str) else text
-            short = [_DIGEST, blake2b(data, digest_size=8).digest(), data is text]
-            done = self._done[id(text)] = text, short
+            short = self._texts[id(text)] = blake2b(data, digest_size=8 if data is text else 9).digest()
+            self._kept.append(text)
             self._cost += len(data)
-        return done[1]
+        return short
 
     def _unfold(self, value: Any, levels: int) -> list[Any]:
         cls = type(value)

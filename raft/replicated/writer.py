@@ -153,6 +153,13 @@ class Writer:
                     cost += size
                     wrapped.append(each)
                     continue
+                if not (self.shares or id(each) in self._texts):  # the usual case needs no call
+                    self._texts[id(each)] = each
+                    self._cost += size
+                    wrapped.append(each)
+                    if self._cost >= end:
+                        break
+                    continue
             elif each in SHORT_INTS if cls is int else cls in ATOMS:
                 wrapped.append(each)
                 continue
@@ -266,10 +273,9 @@ class Writer:
 
     def _wrap_text(self, text: str | bytes) -> Any:
         key = id(text)
-        if key in self._texts and not self.shares:
+        if not self.shares:  # so it has occurred before
             self._waste(len(text))
         if not self.shares:
-            self._texts[key] = text
             self._cost += len(text)
             return text
         if key not in self._texts:
@@ -317,7 +323,8 @@ class Writer:
     def _check_elements(self, elements: frozenset[Any]) -> None:
         """A reader makes a frozenset while the mutable parts of its elements are still empty."""
         try:
-            hollow = [self._hollow(each, {}) for each in elements]
+            made: dict[int, Any] = {}
+            hollow = [self._hollow(each, made) for each in elements]
             if len(set(hollow)) == len(hollow) and list(map(hash, hollow)) == list(map(hash, elements)):
                 return
         except Exception:  # the user's own __hash__ or __eq__ has missed the content

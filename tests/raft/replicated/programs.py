@@ -1,7 +1,9 @@
 """Makes machines from the source of a program, with this release of the library or an earlier one."""
 
 import sys
-from types import ModuleType
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from raft.replicated.machine import ObjectMachine
 from raft.state_machine import restore_all
@@ -21,20 +23,30 @@ class Base(Replicated):
 """
 
 
+def _imported(source, names):
+    """Imports a file with this source, which sees the `names`. Meanwhile, it is the module `a_program`."""
+    with TemporaryDirectory() as folder:
+        (path := Path(folder, "a_program.py")).write_text(source, encoding="utf-8")
+        spec = spec_from_file_location(path.stem, path)
+        module = sys.modules[path.stem] = module_from_spec(spec)
+        vars(module).update({name: each for name, each in names.items() if not name.startswith("__")})
+        try:
+            spec.loader.exec_module(module)
+        finally:
+            del sys.modules[path.stem]
+    return module
+
+
 class Program:
     """Has the class `App` if the source defines one, and otherwise `Base`."""
 
     def __init__(self, source=""):
-        module = sys.modules["a_program"] = ModuleType("a_program")
-        self.names = vars(module)
-        try:
-            exec(HEAD + source, self.names)
-            self.machine = ObjectMachine(self.names.get("App", module.Base)())
-        finally:
-            del sys.modules["a_program"]
+        start = "\nMACHINE = ObjectMachine(globals().get('App', Base)())"
+        self.module = _imported(HEAD + source + start, {"ObjectMachine": ObjectMachine})
+        self.machine = self.module.MACHINE
 
     def value(self, expression):
-        return eval(expression, self.names)  # noqa: S307
+        return _imported(f"VALUE = {expression}", vars(self.module)).VALUE
 
     def call(self, expression):
         return self.machine.calls.encode("put", (self.value(expression),), {})

@@ -139,6 +139,18 @@ def test_a_cycle_through_a_set_has_one_fingerprint_in_any_order():
     assert list(one) != list(other) and fingerprint(one) == fingerprint(other)
 
 
+def test_the_steps_grow_with_the_members_that_name_their_frozen_team():
+    steps = []
+    for count in (500, 2000):
+        members = [Box(None) for _ in range(count)]
+        team = Label(tuple(members))
+        for member in members:
+            member.content = team
+        steps.append(len(list(values().scan([team], "x"))))
+        assert fingerprint(copy_of(team)) == fingerprint(team)
+    assert steps[1] < 6 * steps[0]
+
+
 def test_a_frozen_value_that_contains_itself_is_refused():
     label = Label(None)
     object.__setattr__(label, "text", (label,))
