@@ -211,6 +211,8 @@ class Types:
             return False
         if cls in ATOMS:
             return bool(repr(value) == repr(constant) if cls is float else value == constant)
+        if cls in (list, dict, set) and not constant:  # the most common default
+            return not value
         if (kind := self.by_type.get(cls)) is None:
             return False
         if hasattr(cls, "__len__") and not isinstance(kind, Own) and len(value) != len(constant):

@@ -31,6 +31,7 @@ from raft.replicated.own_types import TUPLE, Own, Types, interleaved, refusal_of
 SMALL_VALUES: Final = 64
 SMALL_LEVELS: Final = 4
 _DIGEST, _CYCLE = -1, -2  # no kind has these tags
+_MAY_BE_EMPTY: Final = ATOMS | {tuple, list, dict, set, frozenset}
 _LARGE: Final = object()
 
 
@@ -241,9 +242,12 @@ class Scanner:
         return "", 2 * len(names), interleaved(names, [given[name] for name in names])
 
     def _is_default(self, own: Own, name: str, given: dict[str, Any]) -> bool:
-        if self._places is not None or name not in own.constants:
+        """An empty value always passes for one, so a field may get such a default in a later program."""
+        if self._places is not None:
             return False
-        return self._types.is_same(given[name], own.constants[name])
+        if type(value := given[name]) in _MAY_BE_EMPTY and not value:
+            return True
+        return name in own.constants and self._types.is_same(value, own.constants[name])
 
     def _plan(self, own: Own) -> _Plan:
         places, names = self._places, [own.tag, *own.aliases]

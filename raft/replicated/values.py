@@ -78,7 +78,7 @@ class Values(Types):
         return self._steps(Scanner(self, self.places if places is None else places, {}), items, name)
 
     def mark(self, result: Any) -> int:
-        """Returns 32 bits of a result, without the fields that have their default. Raises Unstorable."""
+        """Returns 32 bits of a result. Empty and default fields do not count. Raises Unstorable."""
         cls = type(result)
         if cls in ATOMS and (cls not in (str, bytes) or len(result) < LONG_BYTES):
             try:

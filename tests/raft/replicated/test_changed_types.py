@@ -159,6 +159,12 @@ def test_a_fingerprint_has_types_fields_and_attributes_that_no_init_sets():
     assert {"self.items", "Order.note"} <= programs[0].machine.places
 
 
+def test_a_mark_sees_a_value_but_not_that_its_field_has_got_an_empty_default():
+    old, new = Program(order("note: str")), Program(order("note: str = ''"))
+    marks = [it.machine.values.mark(it.value(f"Order({note!r})")) for note in ("", "a") for it in (old, new)]
+    assert marks[0] == marks[1] != marks[2] == marks[3]
+
+
 def test_a_name_in_stored_types_keeps_the_places_and_the_bytes():
     old = Program(order("id: int")).put("Order(1)")
     new = Program(order("id: int", name="Purchase") + app() + "App.stored_types = {'Order': Purchase}")
