@@ -84,6 +84,7 @@ nav:
       - docs/etcd.md
       - docs/move.md
       - docs/library.md
+      - docs/library-releases.md
       - docs/library-deployment.md
       - docs/actors.md
       - examples/README.md

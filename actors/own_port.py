@@ -19,6 +19,12 @@ def _host_and_port(endpoint: str) -> tuple[str, str]:
     return host.strip("[]"), port
 
 
+def with_scheme(address: str) -> str:
+    """Returns the endpoint for `HOST:PORT`, and any other address as it is."""
+    is_short = isinstance(address, str) and "://" not in address and address.rpartition(":")[2].isdecimal()
+    return f"tcp://{address}" if is_short and ":" in address else address
+
+
 def without_wildcard(endpoint: str, peers: Iterable[str]) -> str:
     """Returns where the nodes at `peers` reach a node that listens at `endpoint`.
 

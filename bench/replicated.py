@@ -6,6 +6,9 @@ it does before it sends. Of its two fastest settings, the better one counts.
 
 `--state` measures the class alone: the processor time of a command as the state grows, and the elections
 while 200 MB are saved and sent to a replica that was away.
+
+`--pauses` measures how long calls wait for snapshots and comparisons, with and without `forks`. One of the 64
+callers notes each wait of over 0.1 s. Halfway through a run with `forks`, the leader is asked for a snapshot.
 """
 
 from __future__ import annotations
@@ -17,28 +20,42 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
-from itertools import product
+from itertools import pairwise, product
 from pathlib import Path
 from statistics import median
 from typing import Any
 
 from bench.harness import data_directory, end_orderly
 from kvstore.testing.ports import free_ports
-from raft.replicated import Replicated, command, query, replicate
+from raft import ReplicaSettings, Replicated, command, query, replicate
 
 RIVALS: dict[str, dict[str, object]] = {
     "unbatched": {"appendEntriesUseBatch": False},
     "2 ms": {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001},
 }
 WAIT_SECONDS = 60.0
+PAUSE_SECONDS = 0.1
+
+
+@dataclass
+class Hold:
+    id: int
+    user: str
+    seats: list[str]
+    until: datetime
+    price: Decimal
 
 
 class Table(Replicated):
     def __init__(self) -> None:
         self.items: dict[int, str] = {}
+        self.holds: dict[int, Hold] = {}
 
     @command
     def put(self, key: int, value: str) -> None:
@@ -49,6 +66,14 @@ class Table(Replicated):
         self.items.update({key: f"{key:0100}" for key in range(len(self.items), len(self.items) + count)})
         return len(self.items)
 
+    @command
+    def hold(self, count: int) -> int:
+        for key in range(len(self.holds), len(self.holds) + count):
+            self.holds[key] = Hold(
+                key, f"u{key}", [f"s{key}"], datetime.fromtimestamp(key, UTC), Decimal(key)
+            )
+        return len(self.holds)
+
     @query
     def size(self) -> int:
         return len(self.items)
@@ -57,13 +82,17 @@ class Table(Replicated):
 _functions: dict[str, Callable[..., Any]] = {}  # of the replica in this process
 
 
-def _start_assent(ports: list[int], own: int, path: Path) -> None:
+def _start_assent(ports: list[int], own: int, path: Path, *, forks: bool = False) -> None:
     members = {f"n{port}": f"tcp://127.0.0.1:{port}" for port in ports}
-    table = replicate(Table(), f"n{own}", members=members, storage=path, timeout_seconds=WAIT_SECONDS)
+    settings = ReplicaSettings(forks=forks)
+    table = replicate(
+        Table(), f"n{own}", members=members, storage=path, timeout_seconds=WAIT_SECONDS, settings=settings
+    )
     replica = table.replica
     _functions.update(put=table.put, grow=table.grow, size=table.size, stop=replica.stop)
     _functions.update(leads=lambda: replica.is_leader, term=lambda: replica.term)
     _functions.update(snapshot=lambda: replica.wait_for(replica.take_snapshot()))
+    _functions.update(hold=table.hold, begin_snapshot=replica.take_snapshot)
     _functions.update(start=partial(_start_assent, ports, own, path))
 
 
@@ -104,8 +133,22 @@ def _load(callers: int, seconds: float) -> tuple[int, float]:
         return sum(pool.map(work, range(callers))), time.monotonic() - began
 
 
+def _pauses(seconds: float, takes_snapshot: bool) -> tuple[float, float]:
+    """Returns the longest wait of a call, and the sum of the long ones."""
+    times = [time.monotonic()]
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(_load, 63, seconds)
+        while times[-1] < times[0] + seconds:
+            _functions["put"](0, "x" * 100)
+            times.append(time.monotonic())
+            if takes_snapshot and times[-1] > times[0] + seconds / 2:
+                takes_snapshot = not _functions["begin_snapshot"]()
+    waits = [after - before for before, after in pairwise(times)]
+    return max(waits), sum(each for each in waits if each > PAUSE_SECONDS)
+
+
 def _call(name: str, *arguments: object) -> Any:
-    _functions.update(load=_load, cpu=time.process_time)
+    _functions.update(load=_load, pauses=_pauses, cpu=time.process_time)
     return _functions[name](*arguments)
 
 
@@ -114,9 +157,9 @@ def _ask(pool: ProcessPoolExecutor, name: str, *arguments: object) -> Any:
 
 
 @contextmanager
-def cluster(kind: str) -> Iterator[list[Callable[..., Any]]]:
+def cluster(kind: str, *, forks: bool = False) -> Iterator[list[Callable[..., Any]]]:
     """Yields a function for each replica, the leader's first, that calls one of its `_functions`."""
-    start = _start_assent if kind == "Assent" else partial(_start_rival, kind)
+    start = partial(_start_assent, forks=forks) if kind == "Assent" else partial(_start_rival, kind)
     ports, nodes = list(free_ports(3)), []
     with data_directory(None) as directory, ExitStack() as stack:
         for port in ports:
@@ -168,14 +211,27 @@ def grow(seconds: float) -> None:
         print(f"the replica that was away has {follower('size')} keys; {leader('term') - term} elections")
 
 
+def pauses(seconds: float) -> None:
+    for name, count, forks in (("hold", 100_000, False), ("hold", 100_000, True), ("grow", 2_000_000, True)):
+        with cluster("Assent", forks=forks) as (leader, *_):
+            while leader(name, 2000) < count:
+                pass
+            longest, total = leader("pauses", seconds, forks)
+        what = f"{count} {'dataclasses' if name == 'hold' else 'keys'}, forks={forks}"
+        print(f"{what:34} longest wait {longest:.2f} s, long waits {total / seconds:.1%} of the time")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2.0)
     parser.add_argument("--state", action="store_true")
+    parser.add_argument("--pauses", action="store_true")
     options = parser.parse_args()
     end_orderly()
-    if options.state:
+    if options.pauses:
+        pauses(50 * options.seconds)
+    elif options.state:
         grow(options.seconds)
     else:
         compare(options.rounds, options.seconds)

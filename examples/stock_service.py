@@ -6,14 +6,13 @@ curl localhost:8002/stock/tea
 curl -X POST localhost:8001/renew/n3        # after n3 has lost its directory, and runs again
 """
 
+import signal
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from raft import OutcomeUnknown, RaftError
-from raft.changes import Verb
-from raft.replicated import Replicated, command, query, replicate
+from raft import NotApplied, RaftError, Replicated, command, query, replicate
 
-MEMBERS = {"n1": "tcp://127.0.0.1:7501", "n2": "tcp://127.0.0.1:7502", "n3": "tcp://127.0.0.1:7503"}
+MEMBERS = {"n1": "127.0.0.1:7501", "n2": "127.0.0.1:7502", "n3": "127.0.0.1:7503"}
 
 
 class Stock(Replicated):
@@ -40,12 +39,12 @@ def answer(words: list[str]) -> tuple[int, object]:
             case ["POST", "stock", key, number]:
                 return 200, stock.add(key, int(number))
             case ["POST", "renew", name]:
-                return 200, sorted(stock.replica.wait_for(stock.replica.change(Verb.RENEW, name)).voters)
+                return 200, sorted(stock.replica.renew(name).voters)
         return 404, "no such path"
     except ValueError as error:
         return 400, error
     except RaftError as error:
-        return 504 if isinstance(error, OutcomeUnknown) else 503, error  # after 503, a retry is safe
+        return 503 if isinstance(error, NotApplied) else 504, error  # only after 503, a retry is safe
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -62,5 +61,6 @@ class Handler(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     name, port = sys.argv[1:]
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # a clean stop leaves a snapshot
     with replicate(Stock(), name, members=MEMBERS, storage=f"stock-data/{name}") as stock:
         ThreadingHTTPServer(("127.0.0.1", int(port)), Handler).serve_forever()

@@ -18,15 +18,16 @@ from actors.shared_key import SharedKey
 from actors.transport import PEER_PORT
 from raft.applier.replica_applier import ReplicaApplier
 from raft.core import Core
-from raft.core.entries import NodeId
+from raft.core.entries import NodeId, Recovered
 from raft.core.membership import Configuration
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import OsFiles
+from raft.disk.wal import WriteAheadLog
 from raft.election_timer_actor import ElectionActor
 from raft.fence_mark import Fence, MemoryFence, withdraw_behind
 from raft.guard.applier import GuardedApplier
-from raft.guard.journal import Journal
+from raft.guard.journal import Journal, JournaledMemory
 from raft.guard.machine import Guarded
 from raft.guard.replication import GuardedReplication
 from raft.message_tags import register_messages
@@ -70,7 +71,8 @@ class Assembly:
         if isinstance(storage, DataDirectory):
             self.directory, storage = storage, storage.open_log(drops_bodies=True)
         self.storage: Storage = storage
-        self._may_start_over = transport is None and self.directory is not None
+        self._has_own_transport = transport is None  # another one cannot be opened again
+        self._runs = 1
         self.starts_over = False  # the system has stopped for that
         try:
             self._connect(transport)
@@ -79,12 +81,12 @@ class Assembly:
             raise
 
     def start_over(self) -> None:
-        """Makes a new system from the disk, which has lost a wrong snapshot. This happens once at most."""
+        """Makes a new system, which goes on from another snapshot."""
         machine, directory = self.plan.machine, self.directory
         assert isinstance(machine, Guarded) and self._guard and directory, "only a class starts over"
         self._guard.close()
         machine.reset()
-        self._may_start_over = self.starts_over = False
+        self._runs, self.starts_over = self._runs + 1, False
         self.storage = directory.open_log(drops_bodies=True)
         self._connect(None)
 
@@ -125,7 +127,7 @@ class Assembly:
             welcomes_strangers=True,  # its log may not have new members yet (dissertation 4.1)
         )
         config = replace(settings.raft, incarnation=plan.rng.getrandbits(31))
-        recovered = self.storage.load()
+        recovered, journal = self._load()
         right = directory.right if directory else Right.BY_NAME
         joins = plan.joins or (right is Right.JOINED and len(plan.members) == 1)  # it is no sole founder
         peers = () if joins or recovered.last_index else plan.members.values()  # only a founder's is logged
@@ -134,7 +136,7 @@ class Assembly:
         core = Core(plan.node_id, self.founded, recovered, config, storage_id=storage_id, right=right)
         # The time tells two runs apart even if the program gives both the same seed.
         session_name = f"{plan.node_id} {system.incarnation:x} {plan.clock.now()}".encode()
-        applier, replication = self._make_pair(core, session_name)
+        applier, replication = self._make_pair(core, session_name, journal)
         system.add(self._make_proposer(session_name, applier.version))
         system.add(replication)
         applier.load(self.storage, recovered)
@@ -153,23 +155,38 @@ class Assembly:
                 system.connect_peer(node_id, endpoint)
         return system
 
-    def _make_pair(self, core: Core, session_name: bytes) -> tuple[ReplicaApplier, IntroducingReplication]:
+    def _load(self) -> tuple[Recovered, Journal | None]:
+        storage, directory = self.storage, self.directory
+        if not isinstance(self.plan.machine, Guarded):
+            return storage.load(), None
+        if directory is not None and isinstance(storage, WriteAheadLog):
+            journal = Journal(directory.path, directory.files)
+            journal.read()
+            return storage.load(skipped_index=journal.skipped_index), journal
+        return storage.load(), storage.journal if isinstance(storage, JournaledMemory) else Journal(
+            None, OsFiles()
+        )
+
+    def _make_pair(
+        self, core: Core, session_name: bytes, journal: Journal | None
+    ) -> tuple[ReplicaApplier, IntroducingReplication]:
         machine, settings, directory = self.plan.machine, self.plan.settings, self.directory
         fence: Fence = directory.fence() if directory else MemoryFence()
         withdraw_behind(fence, core)
         timeout, cluster_id = settings.election_timeout_seconds, settings.cluster_id
         home = Home(timeout, directory.keep_right, cluster_id=cluster_id) if directory else None
-        if not isinstance(machine, Guarded):
+        if journal is None or not isinstance(machine, Guarded):
             applier = ReplicaApplier(machine, fence, session_name, settings.heartbeat_interval_seconds)
             return applier, IntroducingReplication(core, self.storage, home=home)
-        journal = Journal(directory.path, directory.files) if directory else Journal(None, OsFiles())
-        start_over = self._stop_to_start_over if self._may_start_over else None
+        start_over = self._stop_to_start_over
         guard = self._guard = GuardedApplier(machine, fence, session_name, settings, journal, start_over)
         return guard, GuardedReplication(core, self.storage, home, guard.last_state)
 
-    def _stop_to_start_over(self) -> None:
-        self.starts_over = True
-        self.system.stop()
+    def _stop_to_start_over(self, most_runs: int) -> bool:
+        self.starts_over = self._has_own_transport and self._runs < most_runs
+        if self.starts_over:
+            self.system.stop()
+        return self.starts_over
 
     def _make_proposer(self, session_name: bytes, version: int) -> ProposerActor:
         make: Callable[..., ProposerActor] = ProposerActor

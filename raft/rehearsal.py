@@ -14,6 +14,7 @@ from typing import Any, Generic, Self, TypeVar, cast, overload
 
 from actors import ManualClock, MemoryFrame, MemoryNetwork
 from raft.core.entries import NodeId
+from raft.guard.journal import JournaledMemory
 from raft.proposer.commands_in_flight import Command, Errand, Query
 from raft.replica import Hooks, Replica, ReplicaSettings
 from raft.replicated.audit import AuditedMachine, Ledger
@@ -25,6 +26,7 @@ from raft.storage import MemoryStorage
 
 STEP_SECONDS = 0.005
 SETTLE_SECONDS = 2.0  # until idle replicas have compared their fingerprints
+STOP_SECONDS = 0.1  # until a follower has applied what is committed
 # The longest delay of a frame. Later frames overtake it.
 MAX_DELAY_SECONDS = 0.05
 
@@ -61,7 +63,7 @@ class Rehearsal(Generic[Machine]):
         self.frames_lost = 0
         self.founders = {f"n{number}": f"memory://n{number}" for number in range(1, size + 1)}
         self.members = dict(self.founders)  # and those that joined later
-        self.disks = {name: MemoryStorage() for name in self.members}
+        self.disks: dict[NodeId, MemoryStorage] = {}
         self.machines: dict[NodeId, Machine] = {}
         self.replicas: dict[NodeId, Replica] = {}  # those that run
         self._make_machine = make_machine
@@ -69,23 +71,26 @@ class Rehearsal(Generic[Machine]):
         self._hooks = hooks
         self._forwards = forwards
         self._audited: dict[NodeId, AuditedMachine] = {}
+        self._runs: list[AuditedMachine] = []  # all that were ever started
         self._ledger: Ledger = {}
         self._late: list[tuple[float, MemoryFrame]] = []
         for name in self.members:
             self.start(name)
 
-    def start(self, name: NodeId) -> Replica:
+    def start(self, name: NodeId, make_machine: Callable[[], Any] | None = None) -> Replica:
         """Start a replica again on its disk, with a new machine. Under a new name, start one that joins.
 
-        A leader has to add the new one: `finish(leader.change(Verb.ADD_VOTER, "n4", …))`.
+        `make_machine` is another release of the program, for this start. A leader has to add a new
+        replica: `finish(leader.change(Verb.ADD_VOTER, "n4", …))`.
         """
         self.members.setdefault(name, f"memory://{name}")
-        self.disks.setdefault(name, MemoryStorage())
+        self.disks.setdefault(name, JournaledMemory())
         machine: StateMachine | Replicated
-        machine = self.machines[name] = self._make_machine()
+        machine = self.machines[name] = (make_machine or self._make_machine)()
         if isinstance(machine, Replicated):
             audited = AuditedMachine(machine, self._ledger, Random(self.rng.getrandbits(64)))
             machine = self._audited[name] = audited
+            self._runs.append(audited)
             self.machines[name] = cast(Machine, audited.state)
         replica = self.replicas[name] = Replica(
             name,
@@ -106,7 +111,8 @@ class Rehearsal(Generic[Machine]):
         """Return the Replicated object at this replica. Each call of it steps until it has its answer."""
         if not self._audited:
             raise TypeError("at() is for a Replicated class. For bytes, use finish(replica.propose(…))")
-        return cast(Machine, Handle(self.replicas[name], self._audited[name], timeout_seconds, self.finish))
+        replica, machine = self.replicas[name], self._audited[name]
+        return cast(Machine, Handle(replica, machine, timeout_seconds, self.finish, self.clock.now))
 
     def check(self) -> None:
         """Let the replicas catch up. Raise NotDeterministic if their fingerprints differ.
@@ -119,8 +125,10 @@ class Rehearsal(Generic[Machine]):
                 raise NotDeterministic(f"{name} is fenced: {replica.fenced.reason}")
             if others := self.finish(replica.status())["divergence"]:
                 raise NotDeterministic(f"the state of {name} differs from that of {', '.join(others)}")
-        if self._audited:
-            self._audited["n1"].replay(runs_init=isinstance(self._make_machine, type))
+        # Each release runs only commands that it has run here: a later one may have changed them.
+        longest = {type(run.state): run for run in sorted(self._runs, key=lambda run: len(run.indexes))}
+        for run in longest.values():
+            run.replay(runs_init=isinstance(self._make_machine, type), is_alone=len(longest) == 1)
 
     def __enter__(self) -> Self:
         return self
@@ -128,6 +136,11 @@ class Rehearsal(Generic[Machine]):
     def __exit__(self, error_type: object, *_: object) -> None:
         if error_type is None:
             self.check()
+
+    def stop(self, name: NodeId) -> None:
+        """End a replica cleanly, once it has run the commands so far. That of a class leaves a snapshot."""
+        self.run(STOP_SECONDS)
+        self.replicas.pop(name).stop()
 
     def crash(self, name: NodeId) -> None:
         """End a replica as by a loss of power. What it had not synced is lost."""

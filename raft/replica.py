@@ -22,7 +22,7 @@ from typing import Any
 from weakref import WeakSet
 
 from actors import Clock, SystemClock, Transport
-from actors.own_port import drop_inherited, without_wildcard
+from actors.own_port import drop_inherited, with_scheme, without_wildcard
 from actors.shared_key import SharedKey, make_key_file
 from raft.actor_messages import ChangeConfiguration, Reason
 from raft.assembly import Assembly, Plan
@@ -36,13 +36,14 @@ from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import OsFiles
 from raft.disk.refounding import refound
 from raft.fence_mark import FenceMark
+from raft.guard.journal import Journal
 from raft.proposer.command_api import GRACE_SECONDS, CommandApi
 from raft.proposer.commands_in_flight import Abandonment, Errand, Query, Question, Stage, explained
 from raft.proposer.operator_api import OperatorApi
 from raft.proposer.proposer_actor import ProposerActor, Request, call_back
 from raft.proposer.replica_settings import MOST_COMMAND_BYTES, Hooks, ReplicaSettings
 from raft.state_machine import StateMachine
-from raft.storage import Storage
+from raft.storage import Storage, WrongDirectory
 
 __all__ = ["MOST_COMMAND_BYTES", "Hooks", "Replica", "ReplicaSettings", "make_key_file", "recover"]
 
@@ -53,6 +54,10 @@ _FORKED = explained(
     "this process was forked, and the replica runs only in the parent. Make replicas after the fork",
 )
 _lost_in_a_fork: WeakSet[Replica] = WeakSet()  # those with threads, of their own or of libzmq
+
+
+class _NoMember(ValueError, AssertionError):
+    """Releases up to 0.6 raised the latter."""
 
 
 class Replica(CommandApi, OperatorApi):
@@ -79,7 +84,7 @@ class Replica(CommandApi, OperatorApi):
         clock: Clock | None = None,
         rng: Random | None = None,
     ) -> None:
-        """`members` has the peer endpoint of every replica. This one listens at its own, or at `listen`.
+        """`members` has each replica's address, as `HOST:PORT`. This one listens at its own, or at `listen`.
 
         A new cluster begins with these members. If the cluster exists already, its log has the members, and
         only this replica's endpoint is used. A replica that `joins` is not a member until a leader adds it.
@@ -91,7 +96,9 @@ class Replica(CommandApi, OperatorApi):
         `storage` is a directory for the write-ahead log, or a Storage. Raises StorageError if it cannot be
         used, and EndpointUnusable if the endpoint cannot be bound.
         """
-        assert node_id in members, f"{node_id} is not among the members {sorted(members)}"
+        if node_id not in members:
+            raise _NoMember(f"{node_id!r} is not among the members {sorted(members)}: use one of these names")
+        members = {name: with_scheme(address) for name, address in members.items()}
         if keys is not None and transport is not None:
             raise ValueError("`keys` cannot encrypt a transport of your own: leave one of the two out")
         key = None if keys is None else SharedKey(keys)
@@ -110,18 +117,20 @@ class Replica(CommandApi, OperatorApi):
         self._changed = threading.Condition(self._lock)  # the role, or _is_over
         self._thread: threading.Thread | None = None
         self._is_stopping = False
-        callbacks: dict[str, Callable[..., None]] = {
+        surroundings = listen and with_scheme(listen), key, self.settings, self._clock, rng or Random()
+        plan = Plan(node_id, machine, members, joins, forwards, *surroundings, self._callbacks())
+        self._parts = Assembly(plan, storage, transport)
+        self._system, self._configuration = self._parts.system, self._parts.founded
+        if self._parts.port:
+            _lost_in_a_fork.add(self)
+
+    def _callbacks(self) -> dict[str, Callable[..., None]]:
+        return {
             "on_end": self._close_one,
             "on_role": self._change_role,
             "on_members": self._change_members,
             "on_fenced": self._note_fence,
         }
-        surroundings = listen, key, self.settings, self._clock, rng or Random()
-        plan = Plan(node_id, machine, dict(members), joins, forwards, *surroundings, callbacks)
-        self._parts = Assembly(plan, storage, transport)
-        self._system, self._configuration = self._parts.system, self._parts.founded
-        if self._parts.port:
-            _lost_in_a_fork.add(self)
 
     # -- running it ------------------------------------------------------------------------------------
 
@@ -215,6 +224,7 @@ class Replica(CommandApi, OperatorApi):
 
     def wait_for(self, errand: Errand) -> Any:
         """Wait for an errand, and return its answer or raise its error. Needs start(); not for callbacks."""
+        errand.is_awaited = True
         self._latch()
         with self._changed:
             until = errand.deadline + GRACE_SECONDS - self._clock.now()
@@ -321,7 +331,7 @@ class Replica(CommandApi, OperatorApi):
         failure: BaseException | None = None
         try:
             self._system.run()
-            if self._parts.starts_over:
+            while self._parts.starts_over:
                 self._start_over()
                 self._system.run()
         except BaseException as error:
@@ -330,8 +340,8 @@ class Replica(CommandApi, OperatorApi):
         self._finish(failure)
 
     def _start_over(self) -> None:
-        """The snapshot from which this run began was wrong, and is gone. Nobody has been served from it."""
-        log.warning("event=snapshot_taken_back reason='a majority has another state than it had'")
+        """The snapshot from which this run began may be wrong, so another is tried. It has served nobody."""
+        log.warning("event=snapshot_passed_over reason='the state from it differs, so another one is tried'")
         self._parts.start_over()
         with self._lock:
             self._system, requests = self._parts.system, list(self._open.values())
@@ -372,7 +382,13 @@ def recover(directory: Path | str, members: Mapping[NodeId, str]) -> None:
     a wrong state is not. Raises StorageError. After an interruption, call it again.
     """
     check_names(members, members)
+    members = {node_id: with_scheme(address) for node_id, address in members.items()}
     members = {node_id: without_wildcard(endpoint, members.values()) for node_id, endpoint in members.items()}
+    journal = Journal(Path(directory), OsFiles())
+    journal.read()
+    if journal.skipped_index:
+        found, remedy = "a majority had another state", "Recover the directory of another replica."
+        raise WrongDirectory(Path(directory), "fence", expected="none", found=found, remedy=remedy)
     refound(Path(directory), members, OsFiles())
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from typing import Final
-from zlib import crc32
 
 from raft.applier.fingerprint_comparison import CHECK_EVERY, Difference, Divergence
 from raft.core.entries import Index, NodeId
@@ -16,7 +15,7 @@ from raft.core.errors import StateDamaged
 from raft.core.membership import Configuration
 from raft.core.messages import StateReport
 from raft.fence_mark import Fence, FenceMark
-from raft.state_machine import BaseStateMachine, Scanned, overridden
+from raft.state_machine import BaseStateMachine, overridden
 
 log = logging.getLogger("assent.guard")
 
@@ -34,8 +33,6 @@ class StateCheck:
     def __init__(self, machine: object, fence: Fence, *, check_every: int = CHECK_EVERY) -> None:
         self._fingerprint = overridden(machine, BaseStateMachine.fingerprint)
         version = getattr(machine, "fingerprint_version", 0)
-        if isinstance(machine, Scanned) and hasattr(machine, "places"):  # an addition changes a fingerprint
-            version = crc32(repr((version, machine.command_version, sorted(machine.places))).encode())
         self._divergence = Divergence(version, every=check_every)
         self._check_every = check_every
         self.fence = fence

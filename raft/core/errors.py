@@ -123,8 +123,7 @@ class ShuttingDown(NotApplied):
 
 
 class Fenced(NotApplied):
-    """This node's state differs from that of a majority, so it serves no requests. Go to another node,
-    and replace this one."""
+    """This node's state may be wrong, so it serves no requests. Go to another node. The text says why."""
 
     __slots__ = ()
 

@@ -45,13 +45,15 @@ class Recovery:
         self.segments: deque[tuple[int, Index]] = deque()
         self.descriptor: Descriptor | None = None  # of the last segment; the log closes it
 
-    def run(self, *, drops_bodies: bool = False) -> tuple[Recovered, SegmentReader]:
+    def run(self, *, drops_bodies: bool = False, skipped_index: Index = 0) -> tuple[Recovered, SegmentReader]:
         """Return what is durable, and the reader of the last segment. Raises CorruptLog, CorruptSnapshot."""
         sequences = segment_sequences(self._disk, self._directory)
         if not sequences:
             raise CorruptLog(self._directory, 0, 1, "the log was begun once, and no segment of it is there")
         path, reader, ending = self._read_segments(sequences, drops_bodies)
         self._durable_end.check(path, reader, self.replay.next_index)
+        if skipped_index:
+            self._snapshots.skip_from(skipped_index, self.replay.base_index)
         damaged = self._snapshots.load(lambda meta: drops_bodies and self.replay.needs(meta))
         recovered = self._joined(damaged)
         discard_drafts(self._disk, self._directory)  # from here on nothing is refused

@@ -387,6 +387,7 @@ class SnapshotDirectory:
         "_directory",
         "_disk",
         "_readers",
+        "_skipped",
         "_writer",
         "damaged_index",
         "newest",
@@ -401,6 +402,7 @@ class SnapshotDirectory:
         self._deletion = deletion if deletion is not None else DeferredDeletion(directory, disk)
         self._readers: dict[Index, SnapshotReader] = {}  # every snapshot that may be read, by index
         self._writer: SnapshotWriter | None = None
+        self._skipped: set[str] = set()  # the names of files that load() passes over
         self.newest: SnapshotMeta | None = None  # of those in _readers
         self.damaged_index: Index = 0  # of the newest file that load() left out
 
@@ -416,7 +418,7 @@ class SnapshotDirectory:
         checks each chunk, so a large snapshot that nothing could replace is not read twice.
         """
         damaged: list[CorruptSnapshot | StorageFailed] = []
-        names = self._names()
+        names = [name for name in self._names() if name not in self._skipped]
         for name in names[::-1]:
             path = self._directory / name
             try:
@@ -454,6 +456,7 @@ class SnapshotDirectory:
         assert writer is not None, "no snapshot was begun"
         meta = writer.commit()
         self._writer = None
+        self._skipped.discard(snapshot_name(meta.index, meta.term))
         old = self._readers.pop(meta.index, None)
         if old is not None:
             old.close()
@@ -498,18 +501,18 @@ class SnapshotDirectory:
         """Those of all snapshot files, oldest first."""
         return [place[0] for place in map(place_of, self._names()) if place is not None]
 
-    def remove_after(self, index: Index) -> None:
-        """Remove the later snapshots, unless the one at `index` is damaged. Open ones can still be read."""
-        disk, paths = self._disk, dict(zip(self.indexes(), map(self._directory.joinpath, self._names())))
-        if index:
-            try:
-                with closing(SnapshotReader(paths[index], FailStop(disk.files), self._cluster_id)) as reader:
-                    reader.verify()
-            except StorageError:
-                return
-        for path in (path for each, path in paths.items() if each > index):
-            disk.call(path, disk.files.unlink, path)
-        disk.call(self._directory, disk.files.fsync_directory, self._directory)
+    def skip_from(self, index: Index, base_index: Index) -> None:
+        """Let load() pass over the snapshots from `index` on, if a log from `base_index` on needs none."""
+        indexes = self.indexes()
+        if any(base_index <= each < index for each in (0, *indexes)):
+            self._skipped = {name for name, each in zip(self._names(), indexes) if each >= index}
+
+    def drop_skipped(self) -> None:
+        disk, directory = self._disk, self._directory
+        for name in self._skipped.intersection(self._names()):
+            disk.call(directory / name, disk.files.unlink, directory / name)
+        disk.call(directory, disk.files.fsync_directory, directory)
+        self._skipped = set()
 
     def close(self) -> None:
         self.abandon()

@@ -154,8 +154,11 @@ class WriteAheadLog(BaseStorage):
                 remedy=REPLACE_THE_MEMBER,
             )
 
-    def load(self) -> Recovered:
-        """Return everything that is durable. Repairs an unfinished write, and refuses damage."""
+    def load(self, *, skipped_index: Index = 0) -> Recovered:
+        """Return everything that is durable. Repairs an unfinished write, and refuses damage.
+
+        Passes over the snapshots from `skipped_index` on, if that is given and the log can do without them.
+        """
         assert self._descriptor is None, "load() comes once, first"
         recovery = Recovery(
             self._directory,
@@ -166,7 +169,7 @@ class WriteAheadLog(BaseStorage):
             self._preallocation,
         )
         try:
-            recovered, reader = recovery.run(drops_bodies=self._drops_bodies)
+            recovered, reader = recovery.run(drops_bodies=self._drops_bodies, skipped_index=skipped_index)
         finally:
             self._descriptor = recovery.descriptor
         replay, segment_count = recovery.replay, len(recovery.segments)
@@ -366,13 +369,9 @@ class WriteAheadLog(BaseStorage):
         least_index = max(self._base_index, self._segments[0][1] - 1)
         return [index for index in (0, *self._snapshots.indexes()) if index >= least_index]
 
-    def go_back(self, index: Index) -> None:
-        """Let the next load() go on from the newest of the starts() up to `index`, if there is one.
-
-        Compact nothing afterwards.
-        """
-        if earlier := [each for each in self.starts() if each <= index]:
-            self._snapshots.remove_after(earlier[-1])
+    def drop_skipped(self) -> None:
+        """Delete the snapshots that load() has passed over."""
+        self._snapshots.drop_skipped()
 
     def _release_copies(self) -> None:
         """Delete the copies of unfinished writes whose segments are gone, or they would fill the disk."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain
 from math import inf
 from typing import Any, Final
@@ -20,6 +21,7 @@ from raft.applier.replica_applier import ReplicaApplier
 from raft.core.entries import Index, NodeId, Recovered
 from raft.core.errors import StateDamaged, Unstorable
 from raft.core.messages import StateReport
+from raft.disk.wal import WriteAheadLog
 from raft.fence_mark import Fence, FenceMark
 from raft.guard import refusals
 from raft.guard.account import COMPARE, TOLD_MARKS, VERSION, Account, account_of
@@ -28,12 +30,13 @@ from raft.guard.comparison import Comparison
 from raft.guard.doubt import Doubt
 from raft.guard.journal import Journal
 from raft.guard.machine import SHORTAGE, Guarded
-from raft.guard.messages import GoBack, SnapshotWish
+from raft.guard.messages import DropSkipped, SnapshotWish
 from raft.guard.peers import Peers
 from raft.guard.probation import Objection, Probation
 from raft.guard.reading import Reading
 from raft.guard.record import Record
 from raft.guard.snapshot_pace import SnapshotPace
+from raft.guard.starting_point import StartingPoint
 from raft.proposer.replica_settings import ReplicaSettings
 from raft.snapshot_actor_messages import RestoreSnapshot, TakeSnapshot
 from raft.storage import Storage
@@ -46,7 +49,7 @@ DOUBT_ALARM_SECONDS: Final = 10.0
 
 
 class GuardedApplier(ReplicaApplier):
-    """`start_over` runs the replica anew from its disk, if that can be done."""
+    """`start_over` runs the replica anew, unless it cannot, or has had that many runs. It says which."""
 
     def __init__(
         self,
@@ -55,7 +58,7 @@ class GuardedApplier(ReplicaApplier):
         session_name: bytes,
         settings: ReplicaSettings,
         journal: Journal,
-        start_over: Callable[[], None] | None,
+        start_over: Callable[[int], bool],
     ) -> None:
         super().__init__(machine, fence, session_name, settings.heartbeat_interval_seconds)
         self._guarded, self._journal, self._start_over = machine, journal, start_over
@@ -85,7 +88,9 @@ class GuardedApplier(ReplicaApplier):
     def load(self, storage: Storage, recovered: Recovered) -> None:
         super().load(storage, recovered)
         self._loaded_index, self._has_changed = self.applied_index, recovered.snapshot is None
-        self._journal.load(self.applied_index, recovered.last_index)
+        self._journal.fit(self.applied_index, recovered.last_index)
+        starts = storage.starts() if isinstance(storage, WriteAheadLog) else []
+        self._point = StartingPoint(self._journal, starts, self.applied_index)
         self._guarded.all_current |= self._journal.all_current
 
     def on_start(self) -> None:
@@ -233,6 +238,10 @@ class GuardedApplier(ReplicaApplier):
     def _may_answer(self) -> bool:
         return self._is_serving and self._doubt is None
 
+    def _may_store(self) -> bool:
+        """The next start would pass over a snapshot that is taken while some are skipped."""
+        return self._may_answer() and not self._journal.skipped_index
+
     def _answer_local(self, read: LocalRead) -> None:
         if self._may_answer():
             self._answer(read)
@@ -288,6 +297,9 @@ class GuardedApplier(ReplicaApplier):
             self._journal.keep(fingerprint)
             if self._comparison.configuration.has_quorum(probation.agreeing(fingerprint)):
                 self._journal.note(fingerprint.at)
+        if self._journal.skipped_index:
+            self._journal.write()
+            self.hand_over("replication", DropSkipped(partial(self._journal.skip_from, 0)))
         self._follow_session()
 
     def _object(self, objection: Objection) -> None:
@@ -295,14 +307,13 @@ class GuardedApplier(ReplicaApplier):
         body = bodies[objection.at - first_index] if 0 <= objection.at - first_index < len(bodies) else None
         command = "a command" if body is None else self._guarded.describe(body)
         mark = refusals.of_objection(objection, self.node, command, self._journal.path)
-        if self._comparison.configuration.has_quorum(sorted(objection.witnesses - {self.node})):
-            # The program may be the right one, and only its snapshot that of a wrong one.
-            if self._loaded_index > self._journal.confirmed_index and self._start_over is not None:
-                self._is_retired = True
-                self._go_back(self._start_over)
-                return
-            self._go_back()
-        self._refuse_to_serve(mark)
+        # If a quorum of others objects, the program may be right, and the snapshot that of a wrong one.
+        witnesses, point = objection.witnesses, self._point
+        is_outvoted = self.node not in witnesses and self._comparison.configuration.has_quorum(witnesses)
+        if (is_outvoted or point.is_former) and self._loaded_index == point.index and point.choose_next():
+            self._is_retired = self._start_over(len(point.choices))
+        if not self._is_retired:
+            self._refuse_to_serve(mark)
 
     # -- the peers -------------------------------------------------------------------------------------
 
@@ -373,7 +384,7 @@ class GuardedApplier(ReplicaApplier):
         pace, now = self._snapshot_pace, self.now()
         if pace.is_under_way and not self._snapshots.is_sending:
             self._reading.note_pause(pace.end(now))
-        if self._owes_snapshot and self._may_answer():
+        if self._owes_snapshot and self._may_store():
             self._owes_snapshot = False
             self._queue.waiting.append(TakeSnapshot())
         wish = self._probation is None and pace.is_allowed(now), pace.is_wanted()
@@ -382,7 +393,7 @@ class GuardedApplier(ReplicaApplier):
             self.hand_over("replication", news)
 
     def _take_snapshot(self) -> None:
-        self._owes_snapshot = not self._may_answer()
+        self._owes_snapshot = not self._may_store()
         if not self._owes_snapshot:
             super()._take_snapshot()
 
@@ -430,7 +441,7 @@ class GuardedApplier(ReplicaApplier):
             return None
         if self._is_retired or not self._has_changed or not self.applied_index:
             return None
-        if not self._may_answer() or self._queue.done:
+        if not self._may_store() or self._queue.done:
             raise Unstorable("the replica has not yet compared its outcomes with the known ones")
         slices, _ = Reading(self._guarded, self.now, may_fork=False).snapshot()
         return self.applied_index, chain([self._sessions.encode()], slices)
@@ -449,18 +460,13 @@ class GuardedApplier(ReplicaApplier):
     # -- the fence -------------------------------------------------------------------------------------
 
     def _put_up_fence(self, mark: FenceMark) -> None:
-        if mark.reason == OUTVOTED:
-            self._go_back()
-            self._refuse_to_serve(refusals.of_outvoting(mark))
-        else:
+        if mark.reason != OUTVOTED:
             super()._put_up_fence(mark)
-
-    def _go_back(self, then: Callable[[], None] | None = None) -> None:
+            return
         journal = self._journal
         journal.put(min(journal.confirmed_index, journal.record.last_index) + 1, b"")
-        journal.write()
-        journal.sync()
-        self.hand_over("replication", GoBack(journal.confirmed_index, then))
+        journal.skip_from(journal.confirmed_index + 1)
+        self._refuse_to_serve(refusals.of_outvoting(mark))
 
     def _refuse_to_serve(self, mark: FenceMark) -> None:
         self._comparison.fence.mark = mark

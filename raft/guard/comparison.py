@@ -137,9 +137,12 @@ class Comparison(StateCheck):
 
     def glance(self, index: Index) -> None:
         """Writes down the fingerprint of a small state, so that a replay is checked up to its very end."""
-        if self.latest is not None or self._machine.steps:
+        if self.latest is not None:
+            if self.latest.at < index:  # entries without a command have followed
+                self.latest = self.latest._replace(at=index)
+                self._journal.keep(self.latest)
             return
-        if (began_at := self._now()) < self._journal_pace.free_at:
+        if self._machine.steps or (began_at := self._now()) < self._journal_pace.free_at:
             return
         try:
             for value in filter(None, islice(self._machine.scan(self._places), 1)):

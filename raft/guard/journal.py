@@ -19,8 +19,9 @@ from zlib import crc32
 import msgpack
 
 from raft.core.entries import Index
-from raft.disk.file_system import Descriptor, Files
+from raft.disk.file_system import Descriptor, Files, OsFiles
 from raft.guard.record import Fingerprint, Record
+from raft.storage import MemoryStorage
 
 log = logging.getLogger("assent.guard")
 
@@ -29,7 +30,7 @@ FORMAT: Final = 1
 HEAD: Final = b"ASSENTOC%c" % FORMAT
 SPARE_BYTES: Final = 1 << 20  # the file is written anew once it has this much more than twice the marks
 _FRAME: Final = struct.Struct(">II")
-_MARKS, _FINGERPRINT, _PLACES, _STANDING = range(4)
+_MARKS, _FINGERPRINT, _PLACES, _STANDING, _SKIPPED = range(5)
 
 
 class Journal:
@@ -40,6 +41,8 @@ class Journal:
         self.record = Record()
         self.confirmed_index: Index = 0  # a quorum has had the same state here
         self.all_current = False  # all members were once seen to have a journal
+        self.skipped_index: Index = 0  # a start passes over the snapshots from here on; 0: over none
+        self._is_known = False  # the file has told a confirmed index
         self._files = files
         self._places: frozenset[str] | None = None  # as the steps have them
         self._steps: list[tuple[Any, ...]] = []  # not written yet
@@ -47,9 +50,7 @@ class Journal:
         self._size_bytes = self._synced_bytes = 0
         self._has_failed = False  # then only sync() tries again
 
-    def load(self, snapshot_index: Index, last_index: Index) -> None:
-        """Takes the indexes of the recovered log. A snapshot that no journal knows of counts as confirmed."""
-        self.confirmed_index = snapshot_index
+    def read(self) -> None:
         data = b""
         if self.path is not None:
             try:
@@ -66,6 +67,11 @@ class Journal:
                 break
             for step in msgpack.unpackb(payload):
                 self._redo(*step)
+
+    def fit(self, snapshot_index: Index, last_index: Index) -> None:
+        """Takes the indexes of the recovered log. A snapshot that no journal knows of counts as confirmed."""
+        if not self._is_known:
+            self.confirmed_index = snapshot_index
         if self.record.last_index > last_index:  # in a copy of a running replica's directory
             self.record.put(last_index + 1, b"")
         self.confirmed_index = min(self.confirmed_index, last_index)
@@ -77,8 +83,10 @@ class Journal:
             self.record.fingerprint = Fingerprint(first, self._places or frozenset(), second)
         elif kind == _PLACES:
             self._places = frozenset(first)
+        elif kind == _STANDING:
+            self.confirmed_index, self.all_current, self._is_known = first, second, True
         else:
-            self.confirmed_index, self.all_current = first, second
+            self.skipped_index = first
 
     def put(self, first_index: Index, marks: bytes | bytearray) -> None:
         self.record.put(first_index, marks)
@@ -97,6 +105,13 @@ class Journal:
         if standing != (self.confirmed_index, self.all_current):
             self.confirmed_index, self.all_current = standing
             self._steps.append((_STANDING, *standing))
+
+    def skip_from(self, index: Index) -> None:
+        """Durable when it returns, since snapshots may be deleted or taken next."""
+        self.skipped_index = index
+        self._steps.append((_SKIPPED, index))
+        self.write()
+        self.sync()
 
     def write(self) -> None:
         """A full disk must not stop a replica whose log has room. So a failure is only logged."""
@@ -130,7 +145,7 @@ class Journal:
         self.close()
         record, draft = self.record, path.with_suffix(".tmp")
         self._steps, self._places = [(_MARKS, record.first_index, record.marks)], None
-        self._steps.append((_STANDING, self.confirmed_index, self.all_current))
+        self._steps += (_STANDING, self.confirmed_index, self.all_current), (_SKIPPED, self.skipped_index)
         if record.fingerprint is not None:
             self.keep(record.fingerprint)
         data, self._steps = HEAD + _frame(self._steps), []
@@ -157,6 +172,14 @@ class Journal:
     def _complain(self, event: str, error: OSError) -> None:
         remedy = "check the disk, and do not change the program after a crash: its replay would go unchecked"
         log.warning("event=%s file=%r reason=%r remedy=%r", event, str(self.path), str(error), remedy)
+
+
+class JournaledMemory(MemoryStorage):
+    """A storage for rehearsals, whose journal outlives the replica as a directory's does."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.journal = Journal(None, OsFiles())
 
 
 def _frame(steps: list[tuple[Any, ...]]) -> bytes:

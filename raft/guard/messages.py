@@ -16,8 +16,7 @@ class SnapshotWish:
 
 
 @dataclass(slots=True)
-class GoBack:
-    """The state has been wrong since some time after `confirmed_index`, and so are its snapshots."""
+class DropSkipped:
+    """The state from a former snapshot is right, so the snapshots that the start passed over can go."""
 
-    confirmed_index: int
-    then: Callable[[], None] | None = None  # called once they are gone
+    then: Callable[[], None]  # called once they are gone

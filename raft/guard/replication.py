@@ -10,7 +10,7 @@ from raft.core import Core
 from raft.core.entries import EntryKind, Index
 from raft.core.errors import Unstorable
 from raft.disk.wal import WriteAheadLog
-from raft.guard.messages import GoBack, SnapshotWish
+from raft.guard.messages import DropSkipped, SnapshotWish
 from raft.replication.introductions import IntroducingReplication
 from raft.replication.meetings import Home
 from raft.storage import DiskFull, Storage
@@ -31,12 +31,16 @@ class GuardedReplication(IntroducingReplication):
         self._last_state = last_state
         self._wal = storage if isinstance(storage, WriteAheadLog) else None
         self._confirmed_index: Index = 0
+        self._start_index = core.snapshots.index
         self._stop_index: Index | None = None  # a stop waits for the entries up to here
-        self._local |= {SnapshotWish: self._note_wish, GoBack: self._go_back}
+        self._local |= {SnapshotWish: self._note_wish, DropSkipped: self._drop_skipped}
         self._snapshot_manager.is_paused = True
         self._snapshot_manager.kept = self._kept
+
+    def on_start(self) -> None:
         # An earlier program may have run these entries. So a peer that lacks them gets the snapshot instead.
-        core.compact(core.snapshots.index)
+        self._core.compact(self._core.snapshots.index)
+        super().on_start()
 
     def _note_wish(self, wish: SnapshotWish) -> None:
         manager, before = self._snapshot_manager, self._confirmed_index
@@ -47,20 +51,22 @@ class GuardedReplication(IntroducingReplication):
         manager.take_if_due()
 
     def _kept(self) -> frozenset[Index]:
-        """Returns the newest confirmed snapshot, and the next one, which a quorum will confirm first."""
+        """Returns the newest confirmed snapshot, and the next one, which a quorum will confirm first.
+
+        That of the start stays as long, because the program may have changed there.
+        """
         space = self._space
         if self._wal is None or space.is_low or space.spent_segments > KEPT_SEGMENTS:
             return frozenset()
         starts = self._wal.starts()
         confirmed = [index for index in starts if index <= self._confirmed_index]
-        return frozenset(starts[len(confirmed) - 1 :][:2] if confirmed else ())
+        later = starts[len(confirmed) - 1 :] if confirmed else []
+        return frozenset({*later[:2], *{self._start_index}.intersection(later)})
 
-    def _go_back(self, message: GoBack) -> None:
-        self._snapshot_manager.fence()
+    def _drop_skipped(self, message: DropSkipped) -> None:
         if self._wal is not None:
-            self._wal.go_back(message.confirmed_index)
-        if message.then is not None:
-            message.then()
+            self._wal.drop_skipped()
+        message.then()
 
     # -- a clean stop ----------------------------------------------------------------------------------
 

@@ -189,7 +189,7 @@ Answer: TypeAlias = Configuration | NodeId | Index | dict[str, object]
 class Errand:
     """An operator's request on its way. Only the replica's loop changes it."""
 
-    __slots__ = ("answer", "deadline", "error", "on_end", "question")
+    __slots__ = ("answer", "deadline", "error", "is_awaited", "on_end", "question")
 
     body = b""  # errands do not count for ReplicaSettings.max_open_bytes
 
@@ -199,6 +199,7 @@ class Errand:
         self.question = question  # the proposer sets its ticket
         self.deadline = deadline
         self.on_end = on_end
+        self.is_awaited = on_end is not None  # otherwise only the log tells of a change that has failed
         self.answer: Answer | None = None
         self.error: RaftError | None = None
 

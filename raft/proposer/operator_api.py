@@ -8,9 +8,10 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from itertools import count
+from typing import Any
 
 from actors import EndpointUnusable
-from actors.own_port import without_wildcard
+from actors.own_port import with_scheme, without_wildcard
 from raft.actor_messages import ChangeConfiguration, QueryStatus, TransferLeadership
 from raft.changes import Verb, check_names
 from raft.core.entries import NodeId
@@ -24,10 +25,37 @@ _NUMBERS = count(1)
 
 
 class OperatorApi(ABC):
-    """The operator's part of a Replica. Each method returns at once with an Errand.
+    """The operator's part of a Replica. The first four methods wait and raise, and need start().
 
-    `Replica.wait_for` waits for its answer. `on_end` is called once, on the loop's thread.
+    The others return at once with an Errand, for whose answer `wait_for` waits. `on_end` is called once, on
+    the loop's thread.
     """
+
+    def add_voter(self, node_id: NodeId, address: str, *, timeout_seconds: float = 60.0) -> Configuration:
+        """Add a replica that was started with `joins=True`. Returns the members once it has its vote."""
+        return self._make(Verb.ADD_VOTER, node_id, address, timeout_seconds)
+
+    def remove(self, node_id: NodeId, *, timeout_seconds: float = 60.0) -> Configuration:
+        """Remove a member for good, and return the remaining ones. Its name cannot be used again."""
+        return self._make(Verb.REMOVE, node_id, None, timeout_seconds)
+
+    def renew(
+        self, node_id: NodeId, address: str | None = None, *, timeout_seconds: float = 60.0
+    ) -> Configuration:
+        """Give a member that runs on an empty directory all data and its vote again. Returns the members."""
+        return self._make(Verb.RENEW, node_id, address, timeout_seconds)
+
+    def read_status(self, *, timeout_seconds: float = 10.0) -> dict[str, Any]:
+        """Return the answer of `status`. It needs no majority, and a fenced replica gives it, too."""
+        fields: dict[str, Any] = self.wait_for(self.status(timeout_seconds=timeout_seconds))
+        return fields
+
+    def _make(self, verb: Verb, node_id: NodeId, address: str | None, seconds: float) -> Configuration:
+        self._latch()  # raises before the change is sent, if nobody could wait for it
+        addresses = None if address is None else {node_id: address}
+        errand = self.change(verb, node_id, addresses=addresses, timeout_seconds=seconds)
+        members: Configuration = self.wait_for(errand)
+        return members
 
     def change(
         self,
@@ -44,7 +72,7 @@ class OperatorApi(ABC):
         peer endpoints. The leader refuses a change if it does not hear a majority of the new voters, unless
         `force` is set. Raises ConfigurationRefused at once for an invalid name or address.
         """
-        addresses = dict(addresses or {})
+        addresses = {node: with_scheme(address) for node, address in (addresses or {}).items()}
         check_names(nodes, addresses)
         peers = {**self.members.addresses, **addresses}.values()
         try:
@@ -77,6 +105,12 @@ class OperatorApi(ABC):
     @property
     @abstractmethod
     def members(self) -> Configuration: ...
+
+    @abstractmethod
+    def wait_for(self, errand: Errand) -> Any: ...
+
+    @abstractmethod
+    def _latch(self) -> object: ...
 
     @abstractmethod
     def _send_on(self, question: Question, timeout_seconds: float, on_end: OnEnd | None) -> Errand: ...

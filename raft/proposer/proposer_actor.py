@@ -16,6 +16,7 @@ from actors import Actor, Address, EndpointUnusable
 from raft.actor_messages import (
     Abandoned,
     Applied,
+    ChangeConfiguration,
     ChangeRefused,
     CommitNotice,
     ConfigurationChanged,
@@ -24,6 +25,7 @@ from raft.actor_messages import (
     MembershipChanged,
     NodeFenced,
     Propose,
+    QueryStatus,
     Queued,
     Read,
     Reason,
@@ -179,7 +181,7 @@ class ProposerActor(Actor):
         local_queries: dict[int, Query] = {}
         for message in posted:
             assert isinstance(message, Request)
-            if self._is_fenced:
+            if self._is_fenced and not _asks_status(message):
                 self._end(message, Abandonment(Reason.FENCED, False))
             elif message.deadline <= now:
                 self._end(message, Abandonment(Reason.EXPIRED, False))
@@ -275,7 +277,8 @@ class ProposerActor(Actor):
         self._is_fenced, self._fence_reason = True, message.mark.reason
         if message.mark.is_disputed:
             self._fence_reason += ". If its data is the right one, stop all replicas and recover() it"
-        for ticket in (*self._commands, *self._errands):
+        errands = [ticket for ticket, errand in self._errands.items() if not _asks_status(errand)]
+        for ticket in (*self._commands, *errands):
             self._abandon(ticket, Abandonment(Reason.OUTCOME_UNKNOWN, True))
         for ticket in list(self._queries):
             self._abandon(ticket, Abandonment(Reason.FENCED, False))
@@ -361,6 +364,8 @@ class ProposerActor(Actor):
     def _end_errand(self, errand: Errand) -> None:
         if errand.on_end is not None:
             call_back(errand.on_end, errand)
+        if errand.error and not errand.is_awaited and type(errand.question) is ChangeConfiguration:
+            log.warning("event=change_failed verb=%s reason=%r", errand.question.verb, str(errand.error))
         self._on_end(errand)
 
     # -- the end of a request --------------------------------------------------------------------------
@@ -403,6 +408,10 @@ def call_back(callback: Callable[[Any], None], argument: object) -> None:
         callback(argument)
     except Exception:
         log.exception("callback=%r failed", callback)
+
+
+def _asks_status(request: Request) -> bool:
+    return isinstance(request, Errand) and type(request.question) is QueryStatus
 
 
 def _columns(entries: dict[int, Any]) -> tuple[list[int], list[int], list[bytes]]:

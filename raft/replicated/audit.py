@@ -44,9 +44,14 @@ class AuditedMachine(ObjectMachine):
         self._ledger = ledger
         self._rng = rng
         self._shape = crc32(repr(sorted(self.values.places)).encode())  # a rehearsed upgrade may have two
+        self.indexes = range(0)  # from its first command to its last
+        self._start = b""  # the snapshot before the first
         self._compare(0, b"", self._marks())
 
     def run(self, index: int, body: bytes) -> tuple[bytes, bytes]:
+        if not self.indexes:
+            self._start = b"".join(self.snapshot())
+        self.indexes = range(self.indexes.start or index, index + 1)
         is_due = index % (1 << (4 * self.steps).bit_length()) == 0  # a large state is read less often
         if is_due and index in self._ledger:
             self._disturb()
@@ -83,7 +88,8 @@ class AuditedMachine(ObjectMachine):
             if known.setdefault(f"{self._shape} {what}", mark) != mark:
                 raise NotDeterministic(
                     f"after {self._name(body)}, {what} differs between replicas. Use no clock, random "
-                    "number, hash(), order of a set or object outside `self`: pass such values in"
+                    "number, hash(), order of a set or object outside `self`: pass such values in. Another "
+                    "release of the class must give the same, until a switch in the state is set"
                 )
 
     def _disturb(self) -> None:
@@ -99,16 +105,19 @@ class AuditedMachine(ObjectMachine):
             for filler in fillers:
                 value.remove(filler)
 
-    def replay(self, *, runs_init: bool) -> None:
-        """Runs all commands again under other hash seeds. Raises NotDeterministic."""
+    def replay(self, *, runs_init: bool, is_alone: bool = True) -> None:
+        """Runs all commands again under other hash seeds, or its own if there are other releases.
+
+        Raises NotDeterministic.
+        """
         module, name = type(self.state).__module__, type(self.state).__qualname__
         if module == "__main__" or "<locals>" in name:
             advice = "Define it at the top of a module that can be imported"
             warnings.warn(f"{name} was not tried with other hash seeds. {advice}", stacklevel=3)
             return
-        task = msgpack.packb(
-            [f"{module}:{name}", None if runs_init else self.first, sorted(self._ledger.items())]
-        )
+        rows = [row for row in sorted(self._ledger.items()) if is_alone or row[0] in self.indexes]
+        first = None if runs_init and is_alone else self.first
+        task = msgpack.packb([f"{module}:{name}", first, b"" if is_alone else self._start, rows])
         for seed in HASH_SEEDS:
             done = subprocess.run(
                 [sys.executable, "-c", _REPLAY, *sys.path],
@@ -123,11 +132,14 @@ class AuditedMachine(ObjectMachine):
 
 
 def _main() -> None:
-    name, first, rows = msgpack.unpackb(sys.stdin.buffer.read())
+    name, first, start, rows = msgpack.unpackb(sys.stdin.buffer.read())
     cls = resolve_name(name)
     state = cls() if first is None else object.__new__(cls)
     if first is not None:
         vars(state).update(*ObjectMachine(state).values.decode(first))
     machine = AuditedMachine(state, dict(rows), Random(0))
-    for index, (body, _) in rows[1:]:
-        machine.apply(index, [body])
+    if start:
+        restore_all(machine, [start])
+    for index, (body, _) in rows:
+        if index:
+            machine.apply(index, [body])

@@ -3,21 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
-from functools import wraps
 from pathlib import Path
-from typing import Any, Self, TypeVar, cast
+from random import Random
+from typing import Any, Self, TypedDict, TypeVar, Unpack, cast
 
-from raft.proposer.command_api import GRACE_SECONDS
+from actors import Clock, Transport
 from raft.proposer.commands_in_flight import Command, Query
-from raft.replica import Replica
-from raft.replicated.calls import Calls
+from raft.replica import Hooks, Replica, ReplicaSettings
+from raft.replicated.bound import Target, bind
 from raft.replicated.machine import ObjectMachine
 from raft.replicated.methods import Replicated
 from raft.storage import Storage
 
 State = TypeVar("State", bound=Replicated)
+
+
+class Options(TypedDict, total=False):
+    """The arguments that `replicate` passes on to `Replica`."""
+
+    joins: bool
+    listen: str | None
+    keys: Path | str | None
+    transport: Transport | None
+    settings: ReplicaSettings | None
+    hooks: Hooks | None
+    clock: Clock | None
+    rng: Random | None
 
 
 def replicate(
@@ -27,7 +40,7 @@ def replicate(
     members: Mapping[str, str],
     storage: Storage | Path | str,
     timeout_seconds: float = 10.0,
-    **options: Any,
+    **options: Unpack[Options],
 ) -> State:
     """Start a replica, and return an object with the methods of `first`, for any thread and event loop.
 
@@ -51,10 +64,11 @@ class Handle:
         machine: ObjectMachine,
         timeout_seconds: float,
         finish: Callable[[Command | Query], bytes] | None = None,
+        now: Callable[[], float] = time.monotonic,
     ) -> None:
         """`finish` runs the loop of a replica that has no thread."""
-        calls = machine.calls
-        methods = {name: _bind(replica, calls, name, timeout_seconds, finish) for name in calls.methods}
+        target = Target(replica, machine, now, finish)
+        methods = {name: bind(target, name, timeout_seconds) for name in machine.calls.methods}
         vars(self).update(methods, replica=replica, _replicated=machine)
 
     def __getattr__(self, name: str) -> Any:
@@ -85,44 +99,3 @@ class Handle:
 
     async def __aexit__(self, *_: object) -> None:
         await asyncio.to_thread(self.replica.stop)
-
-
-def _bind(
-    replica: Replica,
-    calls: Calls,
-    name: str,
-    seconds: float,
-    finish: Callable[[Command | Query], bytes] | None,
-) -> Callable[..., Any]:
-    method = calls.methods[name]
-    wait = replica.apply if method.is_command else replica.read
-
-    def begin(body: bytes, end: Callable[[object], None] | None = None) -> Command | Query:
-        if method.is_command:
-            return replica.propose(body, timeout_seconds=seconds, on_applied=end, on_abandoned=end)
-        return replica.ask(body, timeout_seconds=seconds, on_end=end)
-
-    @wraps(method.__get__(calls))  # bound, so that its signature has no `self`
-    def call(*args: Any, **kwargs: Any) -> Any:
-        body = calls.encode(name, args, kwargs)
-        return calls.outcome(finish(begin(body)) if finish else wait(body, timeout_seconds=seconds))
-
-    async def aio(*args: Any, **kwargs: Any) -> Any:
-        if finish is not None:
-            return call(*args, **kwargs)
-        loop, done = asyncio.get_running_loop(), asyncio.Event()
-
-        def end(_: object) -> None:
-            with suppress(RuntimeError):  # the loop is closed, so nobody waits
-                loop.call_soon_threadsafe(done.set)
-
-        request = begin(calls.encode(name, args, kwargs), end)
-        timer = loop.call_later(seconds + GRACE_SECONDS, done.set)  # in case the replica's thread is busy
-        try:
-            await done.wait()
-        finally:
-            timer.cancel()
-        return calls.outcome(request.outcome())
-
-    vars(call)["aio"] = aio
-    return call

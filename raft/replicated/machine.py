@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from itertools import islice
 from typing import Any, Final
@@ -44,11 +44,26 @@ class ObjectMachine(Guarded):
         self._tried: set[str] = {""}
         # Methods see no variable of the thread that happens to run them, such as its rounding of decimals.
         self._context = Context()
+        self._listeners: set[Callable[[], None]] = set()  # of other threads
 
     def reset(self) -> None:
         object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
         self._retired: frozenset[str] = frozenset()  # attributes that only another program's __init__ sets
         self.steps = len(self.first) // STEP_BYTES
+
+    @contextmanager
+    def listening(self, listener: Callable[[], None]) -> Iterator[None]:
+        """Calls `listener` after the next change of the state, if that comes within the block."""
+        self._listeners.add(listener)
+        try:
+            yield
+        finally:
+            self._listeners.discard(listener)
+
+    def tell_change(self) -> None:
+        with suppress(KeyError):  # another thread has taken the last one out
+            while self._listeners:
+                self._listeners.pop()()
 
     def describe(self, body: bytes) -> str:
         return f"{type(self.state).__name__}.{self.calls.name_of(body)}()"
@@ -84,6 +99,8 @@ class ObjectMachine(Guarded):
             marks.append(mark)
             if mark is SHORTAGE or is_time_up():
                 break
+        if self._listeners and any(answers):
+            self.tell_change()
         return answers
 
     def run(self, index: int, body: bytes) -> tuple[bytes, bytes]:
@@ -170,6 +187,7 @@ class _Restorer:
         machine._retired = frozenset(attributes).intersection(known).difference(machine.names)
         machine._shares = self._reader.shares
         machine.steps = self._size_bytes // STEP_BYTES
+        machine.tell_change()
 
     def _drop_unused(self, content: list[Any], spare: frozenset[str]) -> None:
         """Any other attribute stays. The snapshot may be an older program's, and a command may migrate it."""

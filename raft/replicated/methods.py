@@ -47,6 +47,25 @@ class Bound(Protocol[Arguments, Result]):
     async def aio(self, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result: ...
 
 
+class BoundCommand(Bound[Arguments, Result], Protocol):
+    """A command of a replicated object."""
+
+    def within(self, timeout_seconds: float) -> Self:
+        """Return the same method with another timeout: `stock.add.within(2)("tea", 1)`."""
+
+
+class BoundQuery(BoundCommand[Arguments, Result], Protocol):
+    """A query of a replicated object."""
+
+    @property
+    def local(self) -> Bound[Arguments, Result]:
+        """The same query, answered from this replica's state. It needs no majority, and may be old."""
+
+    @property
+    def wait(self) -> Bound[Arguments, Result]:
+        """The same query, asked after each change until its result is true. Raises TimeoutError."""
+
+
 class Method(Generic[Arguments, Result]):
     """A command or a query in its class."""
 
@@ -68,11 +87,19 @@ class Method(Generic[Arguments, Result]):
             return str(error)
         return ""
 
-    def __get__(self, state: object, owner: type | None = None) -> Bound[Arguments, Result]:
+    def __get__(self, state: object, owner: type | None = None) -> BoundCommand[Arguments, Result]:
         return self if state is None else MethodType(self.function, state)  # type: ignore[return-value]
 
     def __call__(self, state: Any, /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
         return self.function(state, *args, **kwargs)
+
+
+class QueryMethod(Method[Arguments, Result]):
+    """Type checkers see its further ways to be called."""
+
+    if TYPE_CHECKING:
+
+        def __get__(self, state: object, owner: type | None = None) -> BoundQuery[Arguments, Result]: ...
 
 
 def command(function: Callable[Concatenate[Any, Arguments], Result]) -> Method[Arguments, Result]:
@@ -80,6 +107,6 @@ def command(function: Callable[Concatenate[Any, Arguments], Result]) -> Method[A
     return Method(function, is_command=True)
 
 
-def query(function: Callable[Concatenate[Any, Arguments], Result]) -> Method[Arguments, Result]:
+def query(function: Callable[Concatenate[Any, Arguments], Result]) -> QueryMethod[Arguments, Result]:
     """Marks a method that only reads. It runs at one replica, after all commands that have returned."""
-    return Method(function, is_command=False)
+    return QueryMethod(function, is_command=False)

@@ -52,6 +52,10 @@ campaign-service: $(VENV)/.test
 campaign-outages: $(VENV)/.test
 	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
+## [SEEDS=100] [FIRST=1] A drawn class of the library goes through edits, stops, crashes and rollbacks
+campaign-releases: $(VENV)/.test
+	ASSENT_FIRST_SEED=$(FIRST) ASSENT_RELEASE_SEEDS=$(SEEDS) $(BIN)/python -m pytest -q tests/raft/guard/test_releases.py
+
 ## [SEEDS=100] [FIRST=1] Clusters with seeds lose disks, move and scale, in the simulator and
 ## then with real nodes and names; 25 minutes; needs namespaces
 campaign-forming: $(VENV)/.test

@@ -41,6 +41,15 @@ def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     assert run(script) == ""
 
 
+@pytest.mark.full
+def test_the_page_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None:
+    code = "\n\n".join(block.text for block in blocks(GUIDE.with_name("library-releases.md")))
+    (tmp_path / "seats.py").write_text(code, encoding="utf-8")
+    tests = re.findall(r"^def (test_\w+)", code, re.MULTILINE)
+    (tmp_path / "run.py").write_text("import seats\n" + "".join(f"print(seats.{name}())\n" for name in tests))
+    assert run(tmp_path / "run.py") == "None\nNone\n"
+
+
 def typed_into_three_processes(directory: Path, line: str) -> list[str]:
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     start = partial(subprocess.Popen, cwd=directory, env={**os.environ, "PYTHONPATH": str(ROOT)}, **pipes)

@@ -98,15 +98,7 @@ TABLE = {
         ("actors", "raft.core", "raft.proposer", "raft.changes", "raft.fence_mark", *RAFT_MESSAGES), ACTOR
     ),
     "raft": Room(("raft.core", *RAFT_INTERFACES, *RAFT_MESSAGES), PURE | {"pathlib"}),
-    "raft/__init__.py": Room(
-        (
-            "assentd.namesakes",
-            "raft.core",
-            "raft.proposer.commands_in_flight",
-            *RAFT_INTERFACES,
-            *RAFT_MESSAGES,
-        )
-    ),
+    "raft/__init__.py": Room(("assentd.namesakes", "raft.*"), PURE | {"importlib"}),
     "raft/message_tags.py": Room(("actors", "raft.core", *RAFT_MESSAGES)),
     "raft/election_timer_actor.py": Room(("actors", "raft.core", *RAFT_MESSAGES), ACTOR | {"random"}),
     # Where all of raft meets: threads, chance and the machine's clock come in here.
@@ -606,6 +598,7 @@ def test_modules_are_loaded_by_name_in_few_places():
         "assentd/namesakes.py",
         "kvstore/cli/__init__.py",
         "kvstore/client/__init__.py",
+        "raft/__init__.py",
     ]
 
 

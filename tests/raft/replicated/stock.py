@@ -9,8 +9,7 @@ from enum import Enum, Flag
 from typing import Any, NamedTuple, assert_type
 from uuid import UUID
 
-from raft.rehearsal import Rehearsal
-from raft.replicated import Replicated, command, query, replicate
+from raft import Rehearsal, Replicated, command, query, replicate
 
 
 class Size(Enum):
@@ -81,4 +80,10 @@ async def typed() -> None:
         assert_type(stock.replica.is_leader, bool)
         stock.add(1)  # type: ignore[arg-type]
         await stock.add.aio()  # type: ignore[call-arg]
+        assert_type(stock.add.within(1)("tea"), int)
+        assert_type(await stock.add.within(1).aio("tea"), int)
+        stock.get.within(1).wait(1)  # type: ignore[arg-type]
+        await stock.get.local.aio()  # type: ignore[call-arg]
+        stock.add.local("tea")  # type: ignore[attr-defined]
+    replicate(Stock(), "n1", members={}, storage="", jions=True)  # type: ignore[call-arg]
     assert_type(Rehearsal(Stock, seed=1).at("n1").add("tea"), int)
