@@ -6,7 +6,7 @@ May know: the queue of the client's locks. The keys are:
   member, so no round has more, and those that wait for later rounds wake nobody.
 - `<name>/members/<lease>`: a member, which waits or takes part in the round. The value names the size.
 - `<name>/round`: exists while a round goes on. A member puts it when it sees `size` members. The last one
-  that leaves deletes it. Nobody joins in between.
+  that leaves deletes it. Nobody joins in between. The value names the size, too.
 
 All members wait for this one key, so each wakes once when the round begins, and once when it ends. If the
 last member is killed, nobody deletes the key. So waiting clients check again after one lease TTL.
@@ -186,11 +186,13 @@ class _Member(Place):
             self._check_own(seen)
             _, current, keys = seen.results
             if current is not None:
+                check_size(self._name, self._size, [current])  # the others may have left by now
                 self.round = current.create_revision
                 return True
             if keys.count < self._size or (yield from self._count_members(seconds_left)) < self._size:
                 return False
             begin = Tree(
-                (Compare.is_absent(key), Compare.is_held(self.key, self.token)), (Operation.put(key, b""),)
+                (Compare.is_absent(key), Compare.is_held(self.key, self.token)),
+                (Operation.put(key, self._value),),
             )
             yield Ask(transaction_call(begin), self._answer_seconds(seconds_left()))

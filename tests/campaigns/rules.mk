@@ -86,7 +86,7 @@ campaign-schedules: $(VENV)/.test
 	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/kvstore/recipes/schedules/test_schedule.py -k idle
 
 ## [SEEDS=100] Each recipe against a plain model of its guarantee, while programs are paused, cut off
-## and cancelled; about a quarter of an hour
+## and cancelled; up to half an hour
 campaign-recipes: $(VENV)/.test
 	ASSENT_WORLD_SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) tests/kvstore/recipes/promises
 

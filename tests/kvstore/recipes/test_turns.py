@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.client.steps import Change
-from kvstore.recipes import Barrier, DoubleBarrier, ReadLock, Semaphore, WriteLock
+from kvstore.recipes import Barrier, DoubleBarrier, ReadLock, Semaphore, SizesDiffer, WriteLock
 from kvstore.recipes.queue import _Claim
 from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.kvstore.recipes.faces import NoClient
@@ -196,3 +196,18 @@ def test_a_member_that_has_finished_waits_until_its_round_is_over():
     with pytest.raises(StopIteration):
         steps.send(store.answer(look))
     assert store.get(b"/rounds/round") is None
+
+
+def test_a_slow_member_with_another_size_does_not_enter_a_round_that_the_others_have_left():
+    rng, store = random.Random(1), Store()
+    [first] = in_turn(store, DoubleBarrier(NoClient(), "/rounds", 2), 1)
+    slow = Contender(store, name=b"/rounds", make_place=DoubleBarrier(NoClient(), "/rounds", 3)._places()[1])
+    while store.get(slow.place.key) is None:
+        slow.go_on()
+    [second] = in_turn(store, DoubleBarrier(NoClient(), "/rounds", 2), 1)
+    go_on(rng, [first])
+    for member in (first, second):
+        assert member.holds
+        store.revoke(member.id)
+    with pytest.raises(SizesDiffer):
+        slow.go_as_far_as_it_can()
