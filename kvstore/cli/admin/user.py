@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
@@ -21,14 +22,15 @@ from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import NOT_NEGATIVE, Size
 from kvstore.durable_files import rename_durably
-from kvstore.errors import RequestFailed, UserExists, UserNotFound
-from kvstore.protocol.users import removed_user
-from kvstore.protocol_codes import READS
+from kvstore.errors import BadRequest, RequestFailed, UserExists, UserNotFound
+from kvstore.protocol.users import is_user_name, removed_user
+from kvstore.protocol_codes import MAX_USER_NAME_BYTES, READS
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Limits, User
     from kvstore.client.ops.users import Rights
     from kvstore.key_files import ClientKeys
+    from kvstore.protocol.users import Right
 
 HEADER: Final = ("NAME", "MAY", "KEYS")
 FIRST_LABEL: Final = "main"
@@ -118,6 +120,7 @@ def add(
     if name == ROOT:
         raise click.BadParameter(f"{ROOT} may do everything already, and `assent keys root` writes its key.")
     given = _rights(rights)
+    _check_names("--label", [] if no_key else [label])
     _warn_of_stars(rights)
     key = None if no_key or invocation.keys is None else _UserKey(name, path or _file_named(name), invocation)
     with invocation.client() as client:
@@ -125,9 +128,10 @@ def add(
             key.check(client, label)
         for other in others:
             client.users.show(other)  # so that a mistyped name fails before the first change
-        _add_or_finish(client, name, label, given, others, key)
-        for other in others:
-            client.users.include(name, other)
+        with nullcontext() if key is None else key.written():
+            _add_or_finish(client, name, label, given, others, key)
+            for other in others:
+                client.users.include(name, other)
         if key is not None:
             key.make_known(client, label)
         added = client.users.show(name)
@@ -204,7 +208,7 @@ def remove(ctx: click.Context, name: str) -> None:
     )
 
 
-@user.command("password")
+@user.command("password", context_settings={"allow_extra_args": True})
 @click.argument("name")
 @click.option("--remove", "is_removed", is_flag=True, help="Remove the user's password.")
 @click.pass_context
@@ -215,6 +219,8 @@ def password(ctx: click.Context, name: str, is_removed: bool) -> None:
     """
     from kvstore.process.passwords import hashed
 
+    if ctx.args:  # click's own error would show them
+        raise click.UsageError("a password is no argument: type it at the prompt, or pipe it in.")
     given = "" if is_removed else _read_password()
     with ctx.obj.client() as client:
         client.users.set_password(name, hashed(given) if given else b"")
@@ -223,10 +229,10 @@ def password(ctx: click.Context, name: str, is_removed: bool) -> None:
 def _read_password() -> str:
     if sys.stdin is not None and sys.stdin.isatty():
         return str(click.prompt("Password", hide_input=True, confirmation_prompt=True))
-    first, _, _ = read_standard_input().partition(b"\n")
+    first = read_standard_input().partition(b"\n")[0].removesuffix(b"\r")
     if not first:
         raise click.UsageError("the password is empty. `--remove` leaves the user without one.")
-    return first.removesuffix(b"\r").decode(errors="surrogateescape")
+    return first.decode(errors="surrogateescape")
 
 
 @user.command("grant")
@@ -263,6 +269,7 @@ def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], keep_read:
     from kvstore.protocol.rights_in_words import right_text
 
     taken = rights_of(_some_rights(rights, others))
+    _check_names("--rights-of", others)
     if keep_read:
         if rights["read"] or rights["read_prefix"] or not (rights["write"] or rights["write_prefix"]):
             raise click.UsageError("--keep-read needs --write or --write-prefix, and no right to read.")
@@ -403,6 +410,22 @@ class _UserKey:
             return False
         return any((key.label, key.public_key) == (label, self.keys.pair.public) for key in keys)
 
+    @contextmanager
+    def written(self) -> Iterator[None]:
+        """Writes the unfinished file before a block of changes, so that a wrong path fails first."""
+        from kvstore.key_files import write_client_keys
+
+        if self._is_written:
+            yield
+            return
+        write_client_keys(self._unfinished, self.keys)
+        try:
+            yield
+        except BaseException:
+            os.unlink(self._unfinished)  # the cluster has not been told of this key
+            raise
+        self._is_written = True
+
     def make_known(self, client: Client, label: str) -> None:
         """Adds the key to the cluster. Writes the file first, because a key that nobody has is useless."""
         from kvstore.key_files import write_client_keys
@@ -430,6 +453,16 @@ def _rights(options: dict[str, Any]) -> Rights:
     return rights
 
 
+def _check_names(option: str, names: Iterable[str]) -> None:
+    """Refuses now what the cluster would refuse only after other changes."""
+    for name in names:
+        if not is_user_name(os.fsencode(name)):
+            raise BadRequest(
+                f"{option}: expected 1 to {MAX_USER_NAME_BYTES} bytes of UTF-8 without control characters, "
+                f"got {name!r}. Nothing was changed"
+            )
+
+
 def _warn_of_stars(options: dict[str, Any]) -> None:
     for keys in (*options["read"], *options["write"], *options["read_prefix"], *options["write_prefix"]):
         if "*" in keys:
@@ -447,20 +480,40 @@ def _add_or_finish(
     client: Client, name: str, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
 ) -> None:
     """Adds a user, or finishes an earlier call. An existing user is accepted only if it has no right or key
-    beyond those that this call gives it."""
+    beyond those that this call gives it. It gains a right only while nobody can use it."""
+    from kvstore.client.ops.users import rights_of
+
     try:
         client.users.add(name, **given)
         return
     except UserExists:
         known = client.users.show(name)
-    if not _is_part_of(known, label, given, others, key):
+    gains = set(others) - set(known.includes) or not _covers(known.rights, rights_of(given))
+    if not _is_part_of(known, label, given, others, key) or (gains and _is_in_use(client, known)):
         text = (
             f"{name} exists and has other rights or keys: `assent user show {name}`. Change it with "
             f"`assent user grant {name}` and `assent user key add {name} LABEL`"
         )
         raise UserExists(text)
+    if gains:
+        output.say(f"assent: {name} existed with fewer rights, and nobody used it. It gets the others now")
     if given:
         client.users.grant(name, **given)
+
+
+def _is_in_use(client: Client, known: User) -> bool:
+    """An unfinished `add` leaves no such user, because the key comes last."""
+    if known.keys or known.password:
+        return True
+    return any(known.name in one.includes for one in client.users.list().users)
+
+
+def _covers(rights: Iterable[Right], others: Iterable[Right]) -> bool:
+    """Whether each of the others is among the rights, for the same keys."""
+    allowed: dict[object, int] = {}
+    for right in rights:
+        allowed[right[1:]] = allowed.get(right[1:], 0) | right.allows
+    return not any(right.allows & ~allowed.get(right[1:], 0) for right in others)
 
 
 def _is_part_of(
@@ -468,11 +521,8 @@ def _is_part_of(
 ) -> bool:
     from kvstore.client.ops.users import rights_of
 
-    wanted: dict[object, int] = {}
-    for right in rights_of(given):
-        wanted[right[1:]] = wanted.get(right[1:], 0) | right.allows
     return (
-        not any(right.allows & ~wanted.get(right[1:], 0) for right in known.rights)
+        _covers(rights_of(given), known.rights)
         and set(known.includes) <= set(others)
         and all(
             key is not None and (each.label, each.public_key) == (label, key.keys.pair.public)

@@ -76,15 +76,18 @@ class Rights(TypedDict, total=False):
 
 
 def rights_of(given: Rights) -> list[Right]:
-    """Returns the rights as the protocol has them, each once. Raises TypeError and TooLarge."""
+    """Returns the rights as the protocol has them, each once. Raises TypeError, BadRequest and TooLarge."""
     if unknown := given.keys() - Rights.__annotations__.keys():
         raise TypeError(f"{min(unknown)!r} is no right: expected {', '.join(Rights.__annotations__)}")
+    for flag, value in given.items():
+        if flag in ("operate", "admin") and isinstance(value, str | bytes):  # "false" would be true
+            raise TypeError(wrong(flag, value, "True or False"))
     found: list[Right] = []
     for allows, paths, prefixes in (
         (protocol_codes.READS, given.get("read", ()), given.get("read_prefix", ())),
         (_READS_AND_WRITES, given.get("write", ()), given.get("write_prefix", ())),
     ):
-        found += [Right(allows, protocol_codes.TREE, tree_path(path), b"") for path in _several(paths)]
+        found += [Right(allows, protocol_codes.TREE, _tree_of(path), b"") for path in _several(paths)]
         found += [
             Right(allows, protocol_codes.KEY_RANGE, *key_prefix(prefix)) for prefix in _several(prefixes)
         ]
@@ -93,15 +96,17 @@ def rights_of(given: Rights) -> list[Right]:
     return list(dict.fromkeys([*found, *given.get("rights", ())]))
 
 
-def _bare_paths(given: Rights) -> list[bytes]:
-    """Returns the paths that lack their first slash. Replaces iterators in `given`, which it uses up.
+def _tree_of(path: str | bytes) -> bytes:
+    """Refuses an empty path, which mostly comes from a variable that is not set."""
+    if not to_bytes(path, "path"):
+        raise BadRequest("the path of a right is empty, and nothing was changed. Write / for all paths")
+    return tree_path(path)
 
-    Raises BadRequest for an empty path, which mostly comes from a variable that is not set.
-    """
+
+def _bare_paths(given: Rights) -> list[bytes]:
+    """Returns the paths that lack their first slash. Replaces iterators in `given`, which it uses up."""
     given["read"] = read = list(_several(given.get("read", ())))
     given["write"] = write = list(_several(given.get("write", ())))
-    if any(not to_bytes(path, "path") for path in (*read, *write)):
-        raise BadRequest("the path of a right is empty, and nothing was granted. Write / for all paths")
     return [bare_name(path) for path in (*read, *write)]
 
 

@@ -295,3 +295,49 @@ def test_a_writer_becomes_a_reader_in_one_step(cluster: Cluster) -> None:
 def test_a_password_is_shown_to_exist(cluster: Cluster) -> None:
     cluster.users.set_password("somebody", "scrypt:1:1:1:c2FsdA==:aGFzaA==")
     assert "password\tis set" in run(cluster, "show", "somebody").stdout
+
+
+@pytest.mark.parametrize("more", [("--write", "/b"), ("--rights-of", "somebody")])
+@pytest.mark.parametrize("use", ["password web", "grant somebody --rights-of web", "add web --read /a"])
+def test_a_user_that_is_in_use_gains_no_right_by_being_added(
+    cluster: Cluster, use: str, more: tuple[str, str]
+) -> None:
+    run(cluster, "add", "web", "--read", "/a", "--no-key")
+    run(cluster, *use.split(), typed="secret\n")
+    before = cluster.users.show("web"), sorted(os.listdir())
+    run(cluster, "add", "web", "--read", "/a", *more, expect=exit_codes.REFUSED)
+    assert (cluster.users.show("web"), sorted(os.listdir())) == before
+    assert not run(cluster, "add", "web", "--read", "/a").stderr
+
+
+def test_an_add_says_that_it_gives_rights_to_a_user_that_existed(cluster: Cluster) -> None:
+    assert "existed with fewer rights" in run(cluster, "add", "somebody", "--read", "/a").stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        (["add", "x", "--admin", "--label", ""], exit_codes.REFUSED),
+        (["add", "x", "--admin", "--label", "a\tb"], exit_codes.REFUSED),
+        (["add", "x", "--admin", "--file", "no/dir/x.key"], exit_codes.USAGE),
+        (["revoke", "somebody", "--write", "/", "--rights-of", ""], exit_codes.REFUSED),
+        (["revoke", "somebody", "--write", ""], exit_codes.REFUSED),
+        (["password", "somebody"], exit_codes.USAGE),
+        (["password", "somebody", "hunter2"], exit_codes.USAGE),
+    ],
+)
+def test_a_wrong_command_fails_before_it_changes_anything(
+    cluster: Cluster, words: list[str], code: int
+) -> None:
+    run(cluster, "grant", "somebody", "--write", "/")
+    before = cluster.users.list()
+    assert "hunter2" not in run(cluster, *words, typed="\r\n", expect=code).output
+    assert cluster.users.list() == before and os.listdir() == ["root.key"]
+
+
+def test_the_client_takes_no_empty_path_and_no_text_for_a_flag(cluster: Cluster) -> None:
+    with pytest.raises(AssentError, match="is empty"):
+        cluster.users.revoke("somebody", write="")
+    with pytest.raises(TypeError, match="admin"):
+        cluster.users.add("z", admin="false")  # type: ignore[arg-type]
+    assert cluster.log.machine.users.named("z") == []
