@@ -22,7 +22,10 @@ from kvstore.process import journal
 _OUR_LOGGERS = ("assent", "actors", "raft", "kvstore")
 _QUOTED = re.compile(r"""b?(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")  # as repr() writes it
 _PAIR = re.compile(rf"(\w+)=({_QUOTED.pattern}(?!\S)|\S+)")
+_CALL = re.compile(r"\w+\(.*\)")
 _WORD = re.compile(r"""[^\s'"\\=]*""")
+# Our own advice, which may be a command to copy. No text of a client may be put into these fields.
+_ADVICE = (" remedy", " try")
 _PLACEHOLDER = re.compile(r"%%|(?P<sign>=?)(?P<format>%[-+#0-9.]*[a-z])")
 
 
@@ -82,6 +85,10 @@ def _message(record: logging.LogRecord, protect: Callable[[str], str]) -> str:
         text = place["format"] % (argument,)
         if not place["sign"]:  # pairs that the caller has put together
             return _QUOTED.sub(lambda quoted: protect(quoted[0]), text)
+        if protect is _hidden and _is_audited_call(record, place, text):
+            return "=" + _QUOTED.sub(lambda quoted: protect(quoted[0]), text)
+        if place.string.endswith(_ADVICE, 0, place.start()):
+            return f"={str(argument)!r}"
         if _WORD.fullmatch(text) and text.isprintable():
             return f"={text}"
         is_repr = place["format"].endswith("r")
@@ -93,6 +100,12 @@ def _message(record: logging.LogRecord, protect: Callable[[str], str]) -> str:
     if record.args:
         message = _PLACEHOLDER.sub(filled, str(record.msg))
     return "".join(each if each.isprintable() else repr(each)[1:-1] for each in message)
+
+
+def _is_audited_call(record: logging.LogRecord, place: re.Match[str], text: str) -> bool:
+    """The text format shows `request=name(…)` without quotes around it. repr() has quoted its arguments."""
+    is_request = record.name == "assent.audit" and place.string.endswith(" request", 0, place.start())
+    return is_request and _CALL.fullmatch(text) is not None
 
 
 def _hidden(quoted: str) -> str:

@@ -50,3 +50,17 @@ def test_the_text_of_an_error_begins_no_line():
 def test_plain_values_are_written_as_they_are():
     line, _ = lines("event=joined cluster=%016x peer=%s share=%.1f%%", 255, "tcp://a:1", 2.0)
     assert line.endswith(" audit event=joined cluster=00000000000000ff peer=tcp://a:1 share=2.0%")
+
+
+def test_our_own_advice_can_be_copied():
+    line, fields = lines("started retry=%r try=%r remedy=%r", "a=b", "etcdctl --endpoints=a:1", "joins=True")
+    assert line.endswith(r"retry='a\x3db' try='etcdctl --endpoints=a:1' remedy='joins=True'")
+    assert fields["remedy"] == "joins=True" and "joins" not in fields
+
+
+@given(TEXTS)
+def test_an_audited_request_is_shown_as_a_call(text):
+    request = f"keep({text!r}, 5)"
+    line, fields = lines("event=operated request=%s outcome=ok", request)
+    assert " request=keep(" in line and re.findall(r"(\w*)=", line) == ["event", "request", "outcome"]
+    assert fields["request"] == request
