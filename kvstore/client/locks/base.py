@@ -84,6 +84,9 @@ class BaseLock(OfOneProcess, ABC):
         lock: Self | None = hold.lock()
         if lock is None:
             lock = object.__new__(type(self))
+            state: Any = object.__getstate__(self)
+            for name, value in state[1].items():  # the slots of a subclass cannot be shared
+                object.__setattr__(lock, name, value)
             lock.__dict__, lock._own = self.__dict__, hold
             hold.lock = ref(lock)
         return lock

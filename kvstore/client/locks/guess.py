@@ -11,9 +11,9 @@ import warnings
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
 from types import CodeType, FrameType
 from typing import Any, Final
-from weakref import ref
+from weakref import WeakSet, ref
 
-from kvstore.client.locks.blocks import PASSING_ON, Block, Held, Origin, site_of
+from kvstore.client.locks.blocks import PASSING_ON, Block, Held, Origin, current_task, site_of
 from kvstore.client.logger import client_log
 
 _POOLS: Final = "concurrent.futures.thread"
@@ -35,6 +35,9 @@ class Traced(Origin):
         outer = frame.f_back if frame and not is_block else None
         is_programs = outer is not None and not _is_own(outer) and outer.f_code.co_name != "__init__"
         self.function = outer if is_programs else None
+        while outer and _is_method_of_lock(outer):
+            outer = outer.f_back
+        self.acquirer = (id(outer), outer.f_code) if outer else None  # `function`, but outside any subclass
         self._job: ref[Any] | None = None  # of a ThreadPoolExecutor
         self._generators: set[int] = set()  # the frames of those that run
         self._calls: list[tuple[int, CodeType, int]] = []  # frame, code and instruction; outermost first
@@ -52,6 +55,10 @@ class Traced(Origin):
         """Returns 0 for the function that is here, 1 for its caller, and None for one that does not run."""
         running = [call[0] for call in reversed(self._calls) if call[1].co_name not in PASSING_ON]
         return running.index(id(frame)) if id(frame) in running else None
+
+    def is_called_by(self, function: tuple[int, CodeType]) -> bool:
+        """Whether that function runs further out than the one that is here."""
+        return function in [call[:2] for call in self._calls if call[1].co_name not in PASSING_ON][:-1]
 
     def is_around(self, inner: Traced) -> bool:
         """Whether the code that comes to `inner` now is that which came here, so that it may nest."""
@@ -82,15 +89,28 @@ class Guess:
     def __init__(self, name: bytes) -> None:
         self._name = name
         self._told: set[tuple[str, str]] = set()
-        self._maker: tuple[int, CodeType] | None = None  # the frame itself would keep its variables alive
+        self._makers: set[tuple[int, CodeType]] = set()  # the frames would keep their variables alive
+        self._workers: WeakSet[Any] | None = None  # when one of the makers acquired the lock
 
     def note_maker(self) -> None:
-        """Notes the function of the program that makes the lock object now."""
-        frame = sys._getframe(1)
-        while frame.f_back and (_is_own(frame) or frame.f_code.co_name == "__init__"):
+        """Notes the functions that run while the lock object is made."""
+        frame: FrameType | None = sys._getframe(1)
+        while frame is not None:
+            code = frame.f_code
+            # A generator may go on to release it, and so may the object of a constructor.
+            if not code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR) and code.co_name != "__init__":
+                self._makers.add((id(frame), code))
             frame = frame.f_back
-        if not frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):  # one may go on to release it
-            self._maker = id(frame), frame.f_code
+
+    def note_acquired(self, origin: Traced) -> None:
+        """Notes the threads and tasks that exist now. A later one may have been given the lock."""
+        self._workers = WeakSet(_workers()) if origin.acquirer in self._makers else None
+
+    def _is_handed_over(self, owner: Traced, origin: Traced) -> bool:
+        """Whether a function has made and acquired the lock for this block, and for nobody else."""
+        if self._workers is None or owner.acquirer is None or origin.is_called_by(owner.acquirer):
+            return False
+        return owner.is_around(origin) and all(each in self._workers for each in _workers())
 
     def around(self, origin: Any, blocks: list[Block[Held]]) -> Block[Held] | None:
         """Returns the innermost of these blocks that lies around the origin."""
@@ -116,9 +136,9 @@ class Guess:
         if depth == 0:
             deprecated("`with lock:` takes over what acquire() took: write `with lock.acquire():`")
             return False
-        function = owner.function
-        if function and self._maker == (id(function), function.f_code) and owner.is_around(origin):
-            deprecated("`with` takes over the lock that a function has acquired: `return lock.acquire()`")
+        if self._is_handed_over(owner, origin):
+            what = "`with` takes over the lock that a function has acquired: `return lock.acquire()`"
+            deprecated(what, RuntimeWarning)  # shown by default, because a pool's worker may have it, too
             return False
         if is_callers or is_of_hold or is_left:
             self._tell(False, "acquire() was called by a function that does not run here any more")
@@ -138,9 +158,22 @@ def _is_own(frame: FrameType) -> bool:
     return str(frame.f_globals.get("__name__")).startswith(("kvstore.", "contextlib"))
 
 
-def deprecated(what: str) -> None:
+def _is_method_of_lock(frame: FrameType) -> bool:
+    code = frame.f_code
+    if code.co_name not in ("acquire", "__init__") or not code.co_argcount:
+        return False
+    return hasattr(type(frame.f_locals.get(code.co_varnames[0])), "_tenure_type")
+
+
+def _workers() -> list[Any]:
+    """Returns the program's threads, and the tasks of this event loop."""
+    threads = [each for each in threading.enumerate() if not each.name.startswith("assent-")]
+    return [*threads, *(sys.modules["asyncio"].all_tasks() if current_task() else ())]
+
+
+def deprecated(what: str, category: type[Warning] = DeprecationWarning) -> None:
     """Warns at the program's own line, because Python shows the warning only there."""
     frame, level = sys._getframe(), 1
     while frame.f_back and _is_own(frame):
         frame, level = frame.f_back, level + 1
-    warnings.warn(f"{what}. {_CHOICES}", DeprecationWarning, level)
+    warnings.warn(f"{what}. {_CHOICES}", category, level)

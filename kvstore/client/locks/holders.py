@@ -72,6 +72,7 @@ class Holders:
         self.open[hold], self.last, origin.holders = origin, tenure, ref(self)
         tenure.reference = ref(self, tenure.tell_dropped)
         if isinstance(origin, Traced) and origin.site is None:
+            self.guess.note_acquired(origin)
             # An old block that has released the lock, and acquires it again, still releases it at its end.
             for block in self.blocks.all():
                 if isinstance(block.origin, Traced) and block.origin.is_around(origin):

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from contextvars import copy_context
@@ -221,7 +222,7 @@ def test_a_block_takes_over_the_lock_that_a_helper_has_made_and_acquired(client)
         lock.acquire()
         return lock
 
-    with pytest.warns(DeprecationWarning, match=r"return lock\.acquire"), locked() as held:
+    with pytest.warns(RuntimeWarning, match=r"return lock\.acquire"), locked() as held:
         assert held.remaining()
     assert client.prefix("/it/").count == 0
     lock = locked()
@@ -245,3 +246,84 @@ def test_a_subclass_finds_at_its_release_what_it_has_noted_in_the_block(client, 
     with Noting(client, "/it", ttl_seconds=60, wait_seconds=0, on_lost=None, reentrant=reentrant) as lock:
         token = lock.token
     assert lock.released == token and client.prefix("/it/").count == 0
+
+
+class Logged(Lock):
+    __slots__ = ("tag",)
+
+    def __init__(self, client, *, is_taken=False):
+        super().__init__(client, "/it", ttl_seconds=60, wait_seconds=0, on_lost=None)
+        self.tag = "mine"
+        if is_taken:
+            self.acquire()
+
+    def acquire(self):
+        super().acquire()
+        return self
+
+
+def from_factory(client):
+    lock = (lambda: client.lock("/it", wait_seconds=0))()
+    lock.acquire()
+    return lock
+
+
+@pytest.mark.parametrize(
+    "locked", [from_factory, lambda c: Logged(c).acquire(), lambda c: Logged(c, is_taken=True)]
+)
+def test_a_block_takes_over_a_lock_that_was_made_while_its_acquirer_ran(client, locked):
+    with pytest.warns(RuntimeWarning, match="takes over"), locked(client) as held:
+        assert held.remaining()
+    assert client.prefix("/it/").count == 0
+
+
+def test_a_block_takes_no_lock_from_a_function_that_still_runs(client):
+    lock = Logged(client).acquire()
+    with pytest.raises(HeldByAnother):
+        enter(lock)
+    lock.release()
+
+
+def test_a_hold_has_the_slots_of_a_subclass(client):
+    with Logged(client) as held:
+        assert held.tag == "mine"
+
+
+def test_a_block_waits_if_the_helper_has_started_a_thread(client):
+    is_over = threading.Event()
+    worker = threading.Thread(target=is_over.wait, args=[WAIT_SECONDS])
+
+    def start_job():
+        lock = client.lock("/it", wait_seconds=0)
+        lock.acquire()
+        worker.start()
+        return lock
+
+    with pytest.raises(HeldByAnother), (lock := start_job()):
+        pass
+    is_over.set()
+    worker.join()
+    lock.release()
+
+
+def test_a_block_waits_if_the_helper_has_started_a_task(cluster):
+    async def locked(client, tasks):
+        lock = client.lock("/it", wait_seconds=0)
+        await lock.acquire()
+        if tasks is not None:
+            tasks.append(asyncio.create_task(asyncio.Event().wait()))
+        return lock
+
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            with pytest.warns(RuntimeWarning, match="takes over"):
+                async with await locked(client, None):
+                    pass
+            lock = await locked(client, tasks := [])
+            with pytest.raises(HeldByAnother):
+                async with lock:
+                    pass
+            tasks[0].cancel()
+            await lock.release()
+
+    asyncio.run(main())
