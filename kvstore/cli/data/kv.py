@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import chain
@@ -20,7 +21,7 @@ from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.cli.progress import Progress
-from kvstore.errors import AssentError, Compacted
+from kvstore.errors import AssentError, Compacted, PermissionDenied
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import SEPARATOR, below, normal_path
 from kvstore.protocol_codes import MAX_KEY_BYTES
@@ -383,7 +384,12 @@ def path_bytes(client: Client, text: str) -> bytes:
     name = path.strip(SEPARATOR)
     if not name or path.startswith(SEPARATOR):
         return path
-    if client.get(name) is not None or client.range(*below(name), limit=1, keys_only=True).items:
+    is_ambiguous = False
+    with suppress(PermissionDenied):  # a user does not mean keys that it may not read
+        is_ambiguous = client.get(name) is not None
+    with suppress(PermissionDenied):
+        is_ambiguous = is_ambiguous or bool(client.range(*below(name), limit=1, keys_only=True).items)
+    if is_ambiguous:
         import shlex
 
         shown = shlex.quote(text.rstrip("/"))

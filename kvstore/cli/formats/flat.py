@@ -24,8 +24,14 @@ _ODD_BEGINNING = re.compile(r"[\[{}<\"';]|//|-(?:\s|$)")
 
 # A line of a .env file: its value as it is written.
 _ENV_VALUE = re.compile(r"[^=]*=\s*(?P<value>.*)", re.DOTALL)
-_ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-# bash refuses or overwrites these. Some it evaluates as arithmetic, which can run a command.
+_ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+# bash evaluates these as arithmetic, so that anything but a number can run a command or set a variable.
+_ARITHMETIC = re.compile(
+    r"BASH(?:PID|_MONOSECONDS|_SUBSHELL)|EPOCH(?:REALTIME|SECONDS)|HISTCMD|LINENO|MAILCHECK|OPTIND|S?RANDOM"
+    r"|SECONDS"
+)
+_DEFINES_COMMANDS = ("BASH_ALIASES", "BASH_CMDS")
+# bash refuses or overwrites these.
 _OF_BASH = re.compile(
     r"_|BASH(?:OPTS|PID|_(?:ALIASES|ARG[CV]|CMDS|COMMAND|LINENO|MONOSECONDS|SOURCE|SUBSHELL|VERSINFO))|DIRSTACK"
     r"|EPOCH(?:REALTIME|SECONDS)|E?UID|FUNCNAME|GROUPS|HISTCMD|LINENO|MAILCHECK|OPTIND|PIPESTATUS|PPID|S?RANDOM"
@@ -42,7 +48,7 @@ _NEEDS_NO_QUOTES = re.compile(r"[A-Za-z0-9_./:@%,+=-]*")
 _PROPERTY = re.compile(r"\s*(?:\\.|[^\\\s=:])*[ \t\f]*(?P<sign>[=:]?)[ \t\f]*(?P<value>.*)", re.DOTALL)
 # Java drops a backslash that means nothing, and reads the \t in C:\temp as a tab.
 _LOST_BACKSLASH = re.compile(
-    r"""(?:[^\\]|\\.)*?(?P<lost>\\[^\\tnrfu\s=:#!"'“”„‘’‚]|\b[A-Za-z]:\\[^\\])""", re.DOTALL
+    r"""(?:[^\\]|\\.)*?(?:\\[^\\tnrfu\s=:#!"'“”„‘’‚]|\b[A-Za-z]:\\[^\\])""", re.DOTALL
 )
 _QUOTED_PROPERTY = re.compile(r"""^((?:[^=\\]|\\.)*=)(["'“”„‘’‚])""", re.DOTALL)
 
@@ -165,8 +171,8 @@ def _check_env_value(written: str, line: str, *, expand: bool) -> None:
     if _VARIABLE.search(REFERENCE.sub("", written)):
         raise TreeError(line, "is $ or ` part of the value? Then put the value in single quotes")
     if quote == '"':
-        if odd := _ODD_ESCAPE.match(written):
-            raise TreeError(line, f"programs differ about {odd[1]} in double quotes: use single quotes")
+        if _ODD_ESCAPE.match(written):
+            raise TreeError(line, "programs differ about a \\ in these double quotes: use single quotes")
         return
     if "#" in written:
         raise TreeError(
@@ -177,12 +183,17 @@ def _check_env_value(written: str, line: str, *, expand: bool) -> None:
     check_plain(written.strip(), line)
 
 
+def is_for_shells(name: str) -> bool:
+    """Whether a shell gets the value of this name from a .env file."""
+    return name.isidentifier() and not _OF_BASH.fullmatch(name)
+
+
 def _dump_env(table: dict[str, str]) -> str:
-    for name in table:
+    for name, value in table.items():
         if not _ENV_NAME.fullmatch(name):
             raise TreeError(name, f"is not the name of an environment variable; {_OTHERS}")
-        if _OF_BASH.fullmatch(name):
-            raise TreeError(name, f"is a variable that bash keeps for itself; {_OTHERS}")
+        if name in _DEFINES_COMMANDS or (_ARITHMETIC.fullmatch(name) and not re.fullmatch("[0-9]*", value)):
+            raise TreeError(name, f"is a variable of bash, which could run its value as code; {_OTHERS}")
     return "".join(f"{name}={_env_value(name, value)}\n" for name, value in table.items())
 
 
@@ -215,8 +226,8 @@ def _parse_properties(text: str) -> dict[str, str]:
                 _check_property(element.source.rstrip("\n"), line, is_below=not has_value)
                 _add(table, element.key, element.value, line)
                 has_value = bool(element.value)
-    except javaproperties.InvalidUEscapeError as error:
-        raise TreeError(f"line {number}", str(error)) from None
+    except javaproperties.InvalidUEscapeError:
+        raise TreeError(f"line {number}", r"Invalid \u escape sequence: write \\ for a backslash") from None
     return table
 
 
@@ -237,8 +248,8 @@ def _check_property(written: str, line: str, *, is_below: bool) -> None:
     if value != value.rstrip():
         raise TreeError(line, "the value ends with a space, which Java keeps: remove it")
     check_plain(value, line)
-    if lost := _LOST_BACKSLASH.match(value):
-        raise TreeError(line, rf"Java reads no backslash in {lost['lost']}: write \\ for each")
+    if _LOST_BACKSLASH.match(value):
+        raise TreeError(line, r"Java would lose a backslash of this value: write \\ for each")
     if len(value) - len(value.rstrip("\\")) & 1:
         raise TreeError(line, r"the file ends with a \: is something missing?")
     if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
@@ -354,7 +365,9 @@ def _add(table: dict[str, str], name: str, value: str, where: str) -> None:
 
 def _check_name(name: str, where: str) -> None:
     if _ODD_BEGINNING.match(name):
-        raise TreeError(where, f"{name!r} is an odd name: is this another format, or a comment without #?")
+        raise TreeError(
+            where, f"a name begins with {name[0]!r}: is this another format, or a comment without #?"
+        )
     check_plain(name, where)
 
 

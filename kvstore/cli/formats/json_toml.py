@@ -17,7 +17,7 @@ from math import isfinite
 from typing import Any
 
 import kvstore.plain_text as lookalike_characters
-from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed
+from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed, check_utf8
 from kvstore.errors import TreeError
 
 # Reading JSON with comments takes a thousand times as long.
@@ -69,7 +69,7 @@ def dump(tree: Tree, format_name: str) -> bytes:
         return text.encode()
     except UnicodeEncodeError:
         if format_name == "toml":
-            raise TreeError("the tree", "TOML has no way to write bytes that are not UTF-8") from None
+            check_utf8(tree, "TOML")
     # In JSON they become escapes, which import turns back into the same bytes.
     return _json(tree, ensure_ascii=True).encode()
 

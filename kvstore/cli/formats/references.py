@@ -31,8 +31,8 @@ def expanded(value: str, earlier: Mapping[str, str], line: str) -> str:
         if found is None:
             raise TreeError(
                 line,
-                f"no line above it sets {name}, and --expand does not read the environment: add such a line. "
-                "If $ is part of the value, put the value in single quotes",
+                "no line above it sets the name after $, and --expand does not read the environment: add "
+                "such a line. If $ is part of the value, put the value in single quotes",
             )
         size += len(found) - len(reference[0])
         if size > MAX_PUT_BYTES:  # each line could double it

@@ -39,6 +39,7 @@ _NOT_AN_INDEX = "~2"
 OWN_VALUE = "~value"
 _TO_ESCAPE = re.compile(r"/|~(?=[012])")
 _ESCAPED = re.compile(r"~[01]")
+_SURROGATE = re.compile("[\ud800-\udfff]")
 _UNESCAPED = {"~0": "~", "~1": "/"}
 # What the text of a number, boolean, null or quoted string begins with.
 _MARKED = re.compile(r'["\-0-9tfn]')
@@ -98,6 +99,16 @@ def leaves(tree: Tree, prefix: str, *, slashes_separate: bool) -> Iterator[tuple
             pending.extend(reversed([(f"{path}/{index}", child) for index, child in enumerate(node)]))
         else:
             yield path, node
+
+
+def check_utf8(tree: Tree, format_name: str) -> None:
+    """Raises TreeError for the first key whose name or value has bytes that are not UTF-8."""
+    for path, leaf in leaves(tree, "/_", slashes_separate=False):
+        if _SURROGATE.search(path + leaf if isinstance(leaf, str) else path):
+            where = path.removeprefix("/_")[1:].encode(errors="backslashreplace").decode() or "the tree"
+            raise TreeError(
+                where, f"{format_name} has no way to write bytes that are not UTF-8; use --format json"
+            )
 
 
 def _children(path: str, table: dict[Any, Any], slashes_separate: bool) -> Iterator[tuple[str, Any]]:

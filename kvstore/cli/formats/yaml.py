@@ -17,7 +17,7 @@ from typing import Any
 import yaml
 
 import kvstore.plain_text as lookalike_characters
-from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed
+from kvstore.cli.formats.tree import WHOLE_FILE, Tree, Typed, check_utf8
 from kvstore.errors import TreeError
 
 # Aliases let a short file stand for any number of values.
@@ -41,6 +41,8 @@ _MISSING_SPACE = "write a space after the colon of a name or the dash of an item
 # Without its C extension, PyYAML has only the slower loader.
 _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _MAX_LINES_NAMED = 10
+# PyYAML quotes aliases, anchors and tags in its errors. They may be passwords that begin with *, & or !.
+_QUOTED_WORD = re.compile(r""" (['"])(?!<|\W\1).*?\1""")
 
 
 def parse(text: str, format_name: str, document: int | str | None = None) -> Tree:
@@ -87,7 +89,7 @@ def _documents(text: str, document: int | str | None) -> list[yaml.Node]:
 
 
 def _problem_of_error(text: str, error: yaml.MarkedYAMLError) -> str:
-    problem = " ".join(filter(None, (error.context, error.problem)))
+    problem = _QUOTED_WORD.sub("", " ".join(filter(None, (error.context, error.problem))))
     if error.problem_mark is None:
         return problem
     number = error.problem_mark.line + 1
@@ -127,7 +129,7 @@ class _Reader:
         if self._count > MAX_VALUES:
             raise TreeError(WHOLE_FILE, f"its aliases stand for more than {MAX_VALUES} values")
         if node.tag not in _KNOWN_TAGS:
-            raise _at(node, f"the tag {node.tag.replace(_PLAIN, '!!')} cannot be stored")
+            raise _at(node, "a tag cannot be stored. If ! is part of the value, put the value in quotes")
         if isinstance(node, yaml.ScalarNode):
             if _is_plain(node):
                 if node.start_mark.line != node.end_mark.line and _LOOKS_LIKE_A_NAME.match(node.value):
@@ -178,7 +180,8 @@ class _Reader:
             return
         between = self._text[name.end_mark.index : value.start_mark.index]
         if not value.value and ":" not in between:
-            raise _at(name, f"{name.value!r} has no colon with a space behind it, and so no value")
+            what = f"the name in column {name.start_mark.column + 1}"
+            raise _at(name, f"{what} has no colon with a space behind it, and so no value")
         if "\n" in between.partition(":")[2] and _LOOKS_LIKE_A_TABLE.match(value.value):
             raise _at(value, _missing_space(value))
 
@@ -216,6 +219,7 @@ _Dumper.add_representer(str, _text_node)
 
 
 def dump(tree: Tree, format_name: str) -> bytes:
+    check_utf8(tree, "YAML")
     style: dict[str, Any] = {} if isinstance(tree, (dict, list)) else {"default_style": '"'}
     try:
         text: str = yaml.dump(
@@ -224,5 +228,3 @@ def dump(tree: Tree, format_name: str) -> bytes:
         return text.encode()
     except RecursionError:
         raise TreeError("the tree", "nested too deeply") from None
-    except UnicodeEncodeError:
-        raise TreeError("the tree", "YAML has no way to write bytes that are not UTF-8") from None

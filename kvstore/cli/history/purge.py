@@ -105,9 +105,11 @@ def _look_below(client: Client, name: bytes, *, must: bool) -> _Below | None:
                 *prefix_range(name.removesuffix(SEPARATOR) + SEPARATOR), count_only=True
             ).count
         return _Below(client.lowlevel.run(below_steps(name)), present)
-    except PermissionDenied:
+    except PermissionDenied as error:
         if must:
-            raise
+            raise PermissionDenied(
+                f"nothing was purged: --recursive needs the right to read the path, too. {error.message}"
+            ) from None
         return None
 
 

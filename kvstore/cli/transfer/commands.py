@@ -272,8 +272,20 @@ def export_prefix(
                 pairs = _as_variables(pairs, root + b"/")
                 for name in filter(chooses_code, (key.removeprefix(root + b"/") for key, _value in pairs)):
                     output.say(f"the file sets {os.fsdecode(name)}, which decides what code a program runs")
-            data = registry.dump(rebuild(pairs, prefix), format_name)
+            tree = rebuild(pairs, prefix)
+            data = registry.dump(tree, format_name)
+            if format_name == "env" and isinstance(tree, dict):
+                _warn_of_names(list(tree))
+            if format_name == "ini" and any(b"\n" in value for _key, value in pairs):
+                output.say("a value has several lines, so `assent import` needs --multiline for this file")
     output.write_lines(data)
+
+
+def _warn_of_names(names: list[str]) -> None:
+    from kvstore.cli.formats.flat import is_for_shells
+
+    if odd := [name for name in names if not is_for_shells(name)]:
+        output.say(f"a shell cannot read these names, which are for python-dotenv only: {', '.join(odd)}")
 
 
 def _as_variables(items: list[Item], root: bytes) -> list[Item]:

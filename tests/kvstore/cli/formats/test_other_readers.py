@@ -6,13 +6,16 @@ import io
 import json
 import os
 import subprocess
+from contextlib import suppress
 
 import pytest
+import yaml
 from dotenv import dotenv_values
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli.formats.dumps import count_flagged, items_of_dump
+from kvstore.cli.formats.flat import is_for_shells
 from kvstore.cli.formats.registry import dump, parse
 from kvstore.cli.formats.tree import encode_value
 from kvstore.cli.options import read_at_most
@@ -69,10 +72,45 @@ def test_everyday_values_are_written(tmp_path):
 
 def test_no_name_that_bash_knows_changes_its_value_or_runs_it(tmp_path):
     names = run_bash("true; compgen -v", tmp_path).stdout.decode().split()
-    table = dict.fromkeys([*names, "a-b", "a.b"], "x[$(>ran)]")
+    table = dict.fromkeys(filter(is_for_shells, names), "x[$(>ran)]")
     table.pop("LC_ALL")  # bash warns of a locale that does not exist
     table.pop("BASH_COMPAT", None)
     assert "HOME" in check_readers(table, tmp_path)
+
+
+@pytest.mark.parametrize("value", ["x[$(>ran)]", "A=2", "a;>ran", "/usr/bin/touch ran", "1000"])
+def test_a_name_for_dotenv_only_runs_nothing_in_bash_and_sets_nothing_else(tmp_path, value):
+    names = run_bash("f() { compgen -v; }; true | true; f", tmp_path).stdout.decode().split()
+    table = {"A": "1"}
+    for name in [*names, "MAILCHECK", "log-level", "app.name"]:
+        with suppress(TreeError):
+            if not is_for_shells(name) and dump({name: value}, "env"):
+                table[name] = value
+    table["Z"] = "last"
+    assert table.keys() >= {"UID", "GROUPS", "log-level", "app.name"}
+    (tmp_path / "a.env").write_bytes(dump(table, "env"))
+    assert run_bash(". ./a.env\necho $A $Z; alias; hash -l", tmp_path).stdout == b"1 last\n"
+    assert dotenv_values(tmp_path / "a.env") == table and os.listdir(tmp_path) == ["a.env"]
+
+
+@pytest.mark.parametrize("format_name", ["yaml", "toml"])
+def test_bytes_that_are_not_utf8_are_refused_by_name(format_name):
+    with pytest.raises(TreeError, match=r"^a/b: .* not UTF-8"):
+        dump({"a": {"b": "\udcff"}}, format_name)
+
+
+@pytest.mark.parametrize("text", ["pw: *hunter2", "pw: !hunter2!x y", "a: &hunter2 1\nb: &hunter2 2"])
+def test_the_slower_loader_of_yaml_shows_no_value(monkeypatch, text):
+    monkeypatch.setattr("kvstore.cli.formats.yaml._Loader", yaml.SafeLoader)
+    with pytest.raises(TreeError) as raised:
+        parse(text, "yaml")
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_reference_without_a_value_is_not_shown():
+    with pytest.raises(TreeError) as raised:
+        parse("pw=ab$hunter2", "env", expand=True)
+    assert "hunter2" not in str(raised.value)
 
 
 @pytest.mark.parametrize(
@@ -86,7 +124,12 @@ def test_no_name_that_bash_knows_changes_its_value_or_runs_it(tmp_path):
         ("properties", "password hunter2\n"),
         ("ini", "[db]\npassword hunter2\n"),
         ("ini", "[db]\nhunter2\n"),
+        ("properties", "password=\\uhunter2\n"),
+        ("properties", "password=\n<hunter2=\n"),
         ("yaml", "hunter2\n"),
+        ("yaml", "password: !hunter2\n"),
+        ("yaml", "password: *hunter2\n"),
+        ("yaml", "db: {password:hunter2}\n"),
         ("yaml", 'password: "hunter2\n'),
         ("toml", 'password = "hunter2\n'),
         ("json", '{"password": "hunter2}'),
@@ -96,7 +139,7 @@ def test_no_name_that_bash_knows_changes_its_value_or_runs_it(tmp_path):
 def test_an_error_shows_no_value(format_name, text):
     with pytest.raises(TreeError) as raised:
         items_of_dump(parse(text, format_name), "/p")
-    assert "hunter2" not in str(raised.value)
+    assert "hunt" not in str(raised.value)
 
 
 def test_a_name_that_occurs_twice_is_found_in_a_large_table():

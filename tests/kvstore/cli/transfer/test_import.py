@@ -5,6 +5,7 @@ from __future__ import annotations
 import configparser
 import json
 import subprocess
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,7 +14,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli import exit_codes
+from kvstore.cli.data.kv import path_bytes
 from kvstore.cli.formats.registry import parse
+from kvstore.cli.history.purge import _look_below
+from kvstore.errors import PermissionDenied
 from tests.kvstore.cli.fake_clients import FakeCluster
 from tests.kvstore.cli.invocation import run
 
@@ -159,8 +163,8 @@ def test_references_have_the_value_that_a_shell_gives_them(pieces: list[str]) ->
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("A=${PATH}", "line 1: no line above it sets PATH"),
-        ("A=$B\nB=1", "line 1: no line above it sets B"),
+        ("A=${PATH}", "line 1: no line above it sets the name"),
+        ("A=$B\nB=1", "line 1: no line above it sets the name"),
         ("A=$(date)", "is $ or ` part of the value?"),
         ('A=1\nB="\\$A"', "is $ or ` part of the value?"),
         ("A=1\nB=${C:-${A}}", "is $ or ` part of the value?"),
@@ -194,3 +198,32 @@ def test_values_of_several_lines_are_read_as_python_reads_them(store: Store) -> 
     assert "--multiline" in store.take(text, "ini", expect=exit_codes.BAD_TREE)
     store.take(text, "ini", "--multiline")
     assert store.values == read_ini(text) == read_ini(store.give("ini"))
+
+
+@pytest.mark.parametrize(
+    ("format_name", "name", "value", "warning"),
+    [
+        ("env", "PATH", "/bin", "sets PATH, which decides what code"),
+        ("env", "app.name", "x", "python-dotenv only: app.name"),
+        ("env", "UID", "1000", "python-dotenv only: UID"),
+        ("ini", "a", "two\nlines", "needs --multiline"),
+    ],
+)
+def test_an_export_warns_of_what_its_reader_must_know(
+    store: Store, format_name: str, name: str, value: str, warning: str
+) -> None:
+    run(store.cluster, "put", "/p/plain", "1")
+    assert not run(store.cluster, "export", "/p", "--format", format_name).stderr
+    run(store.cluster, "put", f"/p/{name}", value)
+    done = run(store.cluster, "export", "/p", "--format", format_name)
+    assert warning in done.stderr and name in done.stdout
+
+
+def test_a_path_needs_no_slash_if_its_user_may_not_read_the_other_spelling() -> None:
+    def refuse(*_: object, **__: object) -> None:
+        raise PermissionDenied("web may not read it")
+
+    client: Any = SimpleNamespace(get=refuse, range=refuse)
+    assert path_bytes(client, "app") == b"app"
+    with pytest.raises(PermissionDenied, match="--recursive needs the right to read"):
+        _look_below(client, b"/app", must=True)
