@@ -375,7 +375,9 @@ class GuardedApplier(ReplicaApplier):
             self._doubt.hear(node, account)
         if not self._peers.has_answered(node):
             self._ask([node])
-        elif self._probation is not None and not account.wanted_index:
+        if self._probation is not None and account.wanted_index:
+            self._probation.expect(node)
+        elif self._probation is not None:
             self._probation.hear(node, account.record)
 
     # -- snapshots -------------------------------------------------------------------------------------

@@ -39,16 +39,18 @@ class Probation:
         self.fingerprint: Fingerprint | None = None  # likewise
         self._node_id = node_id
         self._records = {node_id: own}
+        self._expected: set[NodeId] = set()
         self._patience_seconds = patience_seconds
         self._judged_index = start_index
         self._until = inf  # it goes on without the peers from then on; inf before the first look
         self._is_in_touch = False
         self._quorum_at = inf
-        self.is_heard = False  # no further witness is waited for, in this run
+        self.is_heard = False  # no further witness is waited for
         self.waits = True  # for witnesses; nothing is applied meanwhile
 
-    def has_heard(self, node_id: NodeId) -> bool:
-        return node_id in self._records
+    def expect(self, node_id: NodeId) -> None:
+        """This peer has asked something, so it runs, and is worth the long wait."""
+        self._expected.add(node_id)
 
     def hear(self, node_id: NodeId, record: Record) -> None:
         """Only a peer's first record counts, or a busy cluster would never be caught up with."""
@@ -64,9 +66,10 @@ class Probation:
         if voters and configuration.has_quorum(list(voters & self._records.keys())):
             has_all = voters <= self._records.keys()
             self._quorum_at = min(self._quorum_at, -inf if has_all else now)
-        self.is_heard = now >= self._quorum_at + self._patience_seconds or (
-            self._is_in_touch and now >= self._until
+        has_enough = (
+            now >= self._quorum_at + self._patience_seconds and self._expected <= self._records.keys()
         )
+        self.is_heard = has_enough or (self._is_in_touch and now >= self._until)
         self.waits = not self.is_heard and now < self._until
 
     @property
