@@ -39,6 +39,24 @@ def end_runs(client: Any, path: bytes, leases: Collection[str], why: str, now_ms
     return ended
 
 
+def call_off(path: bytes, due_times: Collection[int], why: str, now_ms: int) -> Steps[list[Entry]]:
+    """Ends the dead runs of these due times that wait for another attempt, and returns them."""
+    attempts = 0
+    while True:
+        attempts += 1
+        [seen] = yield from look(path)
+        if (state := seen.state()) is None or state.plan.died != "retry":
+            return []
+        ended = []
+        for entry in list(state.running):
+            if entry.due_ms in due_times and entry.lease not in seen.alive and not entry.error:
+                ended.append(replace(entry, error=why, duration_ms=max(0, now_ms - entry.started_ms)))
+                state.end(entry, "failed", ended[-1].duration_ms, why)
+        if not ended or (yield from seen.store(state)):
+            return ended
+        yield pause_after(attempts)
+
+
 def _take_keys(
     path: bytes, leases: Collection[str], why: str, now_ms: int, successor: int
 ) -> Steps[list[Entry]]:

@@ -21,7 +21,7 @@ from kvstore.client.steps import Steps
 from kvstore.errors import NotApplied, PermissionDenied
 from kvstore.recipes.recipe_base import Recipe, commit, pause_after
 from kvstore.recipes.schedules.cluster_clock import clock_of
-from kvstore.recipes.schedules.ending import end_runs
+from kvstore.recipes.schedules.ending import call_off, end_runs
 from kvstore.recipes.schedules.keys import CLOCK, JOBS_PATH, STATE, Seen, job_path, look
 from kvstore.recipes.schedules.run import moment
 from kvstore.recipes.schedules.state import MARK, Entry, JobState
@@ -132,17 +132,20 @@ class Jobs(Recipe[Face]):
     @both_faces
     def end(self, name: str | bytes, *, due: datetime | None = None) -> Steps[_Records]:
         """Ends the runs of a job, or only that of the time `due`, and returns them. They count as failed, and
-        are not repeated. It waits up to two seconds for their work to end."""
+        are not repeated. That includes a dead run that waits for its next attempt. It waits up to two seconds
+        for their work to end."""
         if due is not None and not (isinstance(due, datetime) and due.tzinfo):
             raise TypeError(wrong("due", due, "a datetime with a zone, such as the `due` of a run"))
         path = job_path(name)
         _, state = yield from _existing(path)
-        leases = {entry.lease for entry in state.running if due in (None, moment(entry.due_ms))}
-        if not leases:
+        runs = [entry for entry in state.running if due in (None, moment(entry.due_ms))]
+        if not runs:
             return []
         clock = clock_of(self._client)
         yield from clock.refresh(path + CLOCK)
-        ended = yield from end_runs(self._client, path, leases, "ended by an operator", clock.now_ms())
+        why, now_ms = "ended by an operator", clock.now_ms()
+        ended = yield from end_runs(self._client, path, {entry.lease for entry in runs}, why, now_ms)
+        ended += yield from call_off(path, {entry.due_ms for entry in runs}, why, now_ms)
         return [_record(replace(entry, outcome="failed")) for entry in ended]
 
     @both_faces

@@ -171,6 +171,7 @@ class JobState:
                 self.running[self.running.index(entry)] = noticed
             elif self._may_repeat(entry) and entry.again_ms() <= now_ms:
                 self.end(entry, "died")
+                self._drop_overlapped(entry, now_ms)  # its due time has held the job up to now
                 return Entry(entry.due_ms, now_ms, entry.attempt + 1, entry.manual)
         if self.is_busy():
             return None
@@ -205,8 +206,11 @@ class JobState:
         ended_ms = entry.started_ms + duration_ms
         if outcome == "ok":
             self.last_ok_ms = ended_ms
+        self._drop_overlapped(entry, ended_ms)
+
+    def _drop_overlapped(self, entry: Entry, until_ms: int) -> None:
         if self.plan.overlap == "skip" and self.next_ms > entry.started_ms:
-            self.drop_until(ended_ms)
+            self.drop_until(until_ms)
 
 
 def _load(kind: type[Fields], found: Any, **parts: Any) -> Fields:

@@ -346,3 +346,27 @@ def test_five_workers_share_a_job_of_each_second_for_five_minutes(cluster, conne
     deaths = Jobs(operator).get("job").counts["died"]
     assert deaths >= 5
     assert (len(claims), len(ended)) == ((320 + deaths, 320) if died == "retry" else (320, 320 - deaths))
+
+
+def test_due_times_that_overlap_a_dead_run_and_its_next_attempt_are_skipped(worker, clock):
+    schedule = worker(overlap="skip", died="retry", missed="all")
+    clock.now += 10
+    schedule.claim().give_up()
+    clock.now += 12
+    with schedule.claim() as again:
+        assert (second(again), again.attempt) == (10, 2)
+        clock.now += 10
+    assert run_all(schedule) == []
+    clock.now += 8
+    assert run_all(schedule) == [40]
+
+
+def test_an_operator_calls_off_the_next_attempt_of_a_dead_run(worker, connect, clock):
+    schedule, jobs = worker(died="retry"), Jobs(connect())
+    clock.now += 10
+    for _ in range(2):
+        schedule.claim().give_up()
+    assert schedule.claim() is None and jobs.get("job").last.outcome == "died"
+    assert [(run.attempt, run.outcome) for run in jobs.end("job")] == [(2, "failed")]
+    clock.now += 10
+    assert run_all(schedule) == [20]
