@@ -70,6 +70,7 @@ class _Line(Line):
         self.booked: list[int] = []  # up to `limit` times of the key. The last is a turn that nobody has used
         self.asked: tuple[Any, list[int]] | None = None  # a request under way, and what it would book
         self.is_asleep = False  # the first caller waits for that turn
+        self.is_reset = False  # the key has lost that turn, so new callers do not wait behind it
 
 
 class RateLimit(Recipe[Face]):
@@ -87,7 +88,8 @@ class RateLimit(Recipe[Face]):
     another turn. The 0.1 s double with each turn that is missed in a row, so that a slow client gets through.
 
     If clients name different limits, each applies its own to the turns of all, from its first turn on. The
-    key keeps as many times as the highest limit ever needed. Deleting the key resets the limit.
+    key keeps as many times as the highest limit ever needed. Deleting the key resets the limit for new
+    calls. Those that already wait go on only after the turn that their client has booked.
     """
 
     def __init__(
@@ -128,14 +130,14 @@ class RateLimit(Recipe[Face]):
         deadline = Deadline(self._client, max(0.0, wait_seconds) + self._client.lowlevel.timeout_seconds)
         now = yield from _now_ms()
         caller = Caller(self._client, now + 1000 * wait_seconds)
-        line = _Line.of(self._client, self._name, self._limit, self._period_ms)
+        line = yield from self._line(seen)
         try:
             with line.mutex:
                 if line.is_asleep and self._earliest(line.booked, len(line)) > caller.until:
                     return False
                 known = [] if len(line) else [seen]
                 line.join(caller)
-            has_turn = (yield from line.wait(caller, deadline.left)) and (
+            has_turn = (yield from self._await_front(line, caller, deadline)) and (
                 yield from self._await_turn(line, caller, known)
             )
         except GeneratorExit:  # nobody carries out steps any more
@@ -146,6 +148,34 @@ class RateLimit(Recipe[Face]):
             raise
         yield from self._leave(line, caller)
         return has_turn
+
+    def _line(self, seen: KeyValue | None) -> Steps[_Line]:
+        """Returns the line to join. If the key was deleted under a line, a new one takes the new callers."""
+        line = _Line.of(self._client, self._name, self._limit, self._period_ms)
+        while True:
+            booked = line.booked
+            if not line.is_reset and line.is_asleep and booked and booked[-1] not in _parsed(seen)[1]:
+                seen = yield from read(self._name)  # the first look may be older than the booking
+                if line.booked is booked and booked[-1] not in _parsed(seen)[1]:
+                    line.is_reset = True
+            if not line.is_reset:
+                return line
+            line = _Line.of(self._client, line)
+
+    def _await_front(self, line: _Line, caller: Caller, deadline: Deadline) -> Steps[bool]:
+        """Waits until the caller is first. A line that is merely slow is no reason to refuse a free turn."""
+        first = line.callers()[:1]
+        while not (yield from line.wait(caller, deadline.left)):
+            if caller.is_sent_away:
+                return False
+            before, first = first, line.callers()[:1]
+            if first == before:  # the line stands still, and the key tells whether that is an outage
+                _, times = _parsed((yield from read(self._name)))
+                now = yield from _now_ms()
+                if self._free_turn(times, now) > max(now, caller.until):
+                    return False
+            deadline = Deadline(self._client, self._client.lowlevel.timeout_seconds)
+        return True
 
     def _await_turn(self, line: _Line, caller: Caller, known: list[KeyValue | None]) -> Steps[bool]:
         """Books a turn, and waits for it. `known` has the key's record, unless that has to be read."""
@@ -177,7 +207,9 @@ class RateLimit(Recipe[Face]):
         """Asks for the earliest free turn, in place of one that was missed. Returns False if it is too
         late."""
         most, times = _parsed(seen)
-        if line.booked and line.booked[-1] in times:
+        # If others have left just `limit` times, the missed turn may stand for a time that they have dropped.
+        is_needed = len(times) == self._limit and times != line.booked
+        if line.booked and line.booked[-1] in times and not is_needed:
             times.remove(line.booked[-1])
         turn = self._free_turn(times, now)
         if turn > max(now, caller.until):
@@ -234,13 +266,19 @@ class RateLimit(Recipe[Face]):
         return first + periods * self._period_ms
 
     def _leave(self, line: _Line, caller: Caller) -> Steps[None]:
-        unused: list[int] = []
+        """The last caller gives back the line's turn, also if the answer to its booking is still to come."""
         with line.mutex:
             line.leave(caller)
-            if not len(line) and line.asked is None:
-                unused, line.booked = line.booked, []
-        if unused:
-            with suppress(AssentError, ValueError):  # then the turn is wasted
+            if len(line):
+                return
+            unused, asked, line.booked, line.asked = line.booked, line.asked, [], None
+        with suppress(AssentError, ValueError):  # then the turn is wasted
+            if asked is not None and asked[1]:
+                # A short look comes first, so that an outage does not hold the caller for a whole timeout.
+                yield Ask(transaction_call(Tree((), (Operation.get(self._name),))), _GIVE_BACK_SECONDS)
+                if (yield Finish(asked[0])).succeeded:
+                    unused = asked[1]
+            if unused:
                 yield from self._give_back(unused[-1])
 
     def _free_turn(self, times: list[int], now: int) -> int:

@@ -124,3 +124,47 @@ def test_a_client_with_a_slow_link_gets_its_turns(world):
     program = world.program()
     rate = RateLimit(program.client, "/it", 3, 3600, wait_seconds=0)
     assert [program.do(rate.acquire) for _ in range(4)] == [True, True, True, False]
+
+
+def test_a_caller_that_is_cancelled_while_it_books_leaves_no_turn_behind(world):
+    program = world.program()
+    rate = RateLimit(program.client, "/it", 1, 60)
+    program.do(rate.acquire)
+    before = program.do(program.client.get, "/it").value
+    for number in range(15):
+        task = program.start(rate.acquire)
+        world.run(0.001 * (number + 1))
+        task.cancel()
+        world.run(0.2)
+    assert program.do(program.client.get, "/it").value == before
+
+
+def test_a_line_that_outlasts_the_timeout_refuses_no_free_turn(world):
+    world.patch.setattr("tests.harness.client_world.DELAY_SECONDS", (0.03, 0.04))
+    program = world.program()
+    rate = RateLimit(program.client, "/it", 30, 3600, wait_seconds=0)
+    assert sum(world.finish(*(program.start(rate.acquire) for _ in range(35)))) == 30
+
+
+def test_deleting_the_key_resets_the_limit_beside_a_caller_that_waits(world):
+    program = world.program()
+    rate = RateLimit(program.client, "/it", 2, 3600)
+    tasks = [program.start(rate.acquire) for _ in range(3)]
+    world.run(1)
+    program.do(program.client.delete, "/it")
+    assert [program.do(lambda: rate.acquire(wait_seconds=1)) for _ in range(3)] == [True, True, False]
+    world.finish(*(task for task in tasks if task.cancel()))
+
+
+def test_a_missed_turn_hides_no_turn_of_a_client_with_a_shorter_period(world):
+    slow, quick = world.program(), world.program()
+    rate, other = RateLimit(slow.client, "/it", 2, 3), RateLimit(quick.client, "/it", 2, 0.1)
+    assert slow.do(rate.acquire) and slow.do(rate.acquire)
+    task = slow.start(rate.acquire)
+    world.run(2.5)
+    slow.pause(1.5)
+    first = world.now()
+    quick.do(other.acquire)
+    world.run(1)
+    quick.do(other.acquire)
+    assert world.finish(task) == [True] and world.now() >= first + 3
