@@ -3,16 +3,19 @@
 Knows the blocking client and key files. A user is added in several steps, and each may fail. So the same
 command, given again, finishes what was begun.
 
-A key file ends with .new until the cluster knows the key. A finished key that was removed never comes back:
-somebody else may have it.
+A key file ends with .new until the cluster knows the key. A key that was removed never comes back:
+somebody else may have it. A file that ends with .begun proves that this command has created the user.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
@@ -24,7 +27,7 @@ from kvstore.cli.params import NOT_NEGATIVE, Size
 from kvstore.durable_files import rename_durably
 from kvstore.errors import BadRequest, RequestFailed, UserExists, UserNotFound
 from kvstore.protocol.users import is_user_name, removed_user
-from kvstore.protocol_codes import MAX_USER_NAME_BYTES, READS
+from kvstore.protocol_codes import MAX_USER_ITEMS, MAX_USER_NAME_BYTES, READS
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Limits, User
@@ -112,7 +115,7 @@ def add(
     """Add a user, and write its key to a file.
 
     Whoever has that file can do what the user may do. Its name ends with .new until the cluster knows the
-    key. If this command fails halfway, run it again: it finishes what was begun.
+    key. If this command fails halfway, run it again: it finishes what was begun, or says how to.
     """
     from kvstore.key_files import ROOT
 
@@ -121,7 +124,8 @@ def add(
         raise click.BadParameter(f"{ROOT} may do everything already, and `assent keys root` writes its key.")
     given = _rights(rights)
     _check_names("--label", [] if no_key else [label])
-    _warn_of_stars(rights)
+    _check_count(given, others)
+    _warn_of_surprises(rights)
     key = None if no_key or invocation.keys is None else _UserKey(name, path or _file_named(name), invocation)
     with invocation.client() as client:
         if key is not None:
@@ -130,8 +134,6 @@ def add(
             client.users.show(other)  # so that a mistyped name fails before the first change
         with nullcontext() if key is None else key.written():
             _add_or_finish(client, name, label, given, others, key)
-            for other in others:
-                client.users.include(name, other)
         if key is not None:
             key.make_known(client, label)
         added = client.users.show(name)
@@ -242,14 +244,12 @@ def _read_password() -> str:
 def grant(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: Any) -> None:
     """Give a user more rights."""
     given = _some_rights(rights, others)
-    _warn_of_stars(rights)
+    _warn_of_surprises(rights)
     with ctx.obj.client() as client:
         for other in others if given or len(others) > 1 else ():
             client.users.show(other)  # so that a mistyped name fails before the first change
-        if given:
-            client.users.grant(name, **given)
-        for other in others:
-            client.users.include(name, other)
+        _check_count(given, others, client.users.show(name))
+        _give(client, name, given, others)
         _show(ctx.obj, client.users.show(name))
 
 
@@ -290,15 +290,34 @@ def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], keep_read:
         if missed:
             output.say(f"assent: nothing was changed, because {name} was not given {missed[0]}. Revoke that")
             ctx.exit(exit_codes.REFUSED)
-        for right in taken:
-            if not client.users.revoke(name, rights=[right]).changed:
-                _say_missing(f"{name} was not given `{right_text(right)}`, so it was not taken away")
-        for other in others:
-            if not client.users.exclude(name, other).changed:
-                _say_missing(f"{name} does not have the rights of {other}, so they were not taken away")
+        _take(client, name, taken, others, users)
         for right, sources in kept.items():
             output.say(f"assent: beside `{right_text(right)}`, {name} has {sources}, and keeps that")
         _show(ctx.obj, client.users.show(name))
+
+
+def _take(
+    client: Client, name: str, taken: list[Right], others: Iterable[str], users: dict[str, User]
+) -> None:
+    """What makes an admin goes last, because the user may be the one who gives this command."""
+    from kvstore.cli.admin.kept_rights import with_included
+    from kvstore.client.ops.users import rights_of
+    from kvstore.protocol.rights_in_words import right_text
+
+    admin = rights_of({"admin": True})
+
+    def makes_admin(what: Right | str) -> bool:
+        if not isinstance(what, str):
+            return what in admin
+        return what in users and any(_covers(one.rights, admin) for one in with_included(users[what], users))
+
+    steps: list[Right | str] = [*taken, *others]
+    for what in sorted(steps, key=makes_admin):
+        if isinstance(what, str):
+            if not client.users.exclude(name, what).changed:
+                _say_missing(f"{name} does not have the rights of {what}, so they were not taken away")
+        elif not client.users.revoke(name, rights=[what]).changed:
+            _say_missing(f"{name} was not given `{right_text(what)}`, so it was not taken away")
 
 
 def _say_missing(text: str) -> None:
@@ -385,6 +404,7 @@ class _UserKey:
         self._is_finished = os.path.lexists(path)
         found = path if self._is_finished else self._unfinished
         self._is_written = os.path.lexists(found)
+        self._may_be_known = self._is_written
         if not self._is_written:
             self.keys: ClientKeys = ClientKeys(name, new_pair(), own.cluster_keys, invocation.endpoints)
             return
@@ -395,20 +415,30 @@ class _UserKey:
             raise KeyFileUnusable(found, "is for another cluster. Choose another file with --file")
 
     def check(self, client: Client, label: str) -> None:
-        """Raises KeyFileUnusable if there is a finished file, and the user does not have its key."""
-        from kvstore.key_files import KeyFileUnusable
+        """Raises KeyFileUnusable if there is a file that must be kept, and is not the user's key with this
+        label. Replaces an unfinished key that the cluster does not know, because it may have been removed."""
+        from kvstore.key_files import KeyFileUnusable, new_pair
 
-        if self._is_finished and not self._is_known(client, label):
-            name = self.keys.name
+        if not self._is_written:
+            return
+        name = self.keys.name
+        known = _find(client, name)
+        labels = [
+            key.label for key in (known.keys if known else ()) if key.public_key == self.keys.pair.public
+        ]
+        if label in labels:
+            return
+        if self._is_finished:
             reason = f"exists, and {name} has no such key {label!r}. Delete it, or choose another with --file"
             raise KeyFileUnusable(self.path, reason)
-
-    def _is_known(self, client: Client, label: str) -> bool:
-        try:
-            keys = client.users.show(self.keys.name).keys
-        except UserNotFound:
-            return False
-        return any((key.label, key.public_key) == (label, self.keys.pair.public) for key in keys)
+        if labels:
+            reason = (
+                f"is the key {labels[0]!r} of {name}. Give that label, or choose another file with --file"
+            )
+            raise KeyFileUnusable(self._unfinished, reason)
+        os.unlink(self._unfinished)
+        self.keys, self._is_written = replace(self.keys, pair=new_pair()), False
+        self._may_be_known = False
 
     @contextmanager
     def written(self) -> Iterator[None]:
@@ -437,7 +467,7 @@ class _UserKey:
         try:
             client.users.add_key(self.keys.name, label, self.keys.pair.public)
         except RequestFailed as refusal:
-            if not refusal.may_be_applied:
+            if not refusal.may_be_applied and not self._may_be_known:
                 os.unlink(self._unfinished)  # the cluster will never know this key
             raise
         rename_durably(self._unfinished, self.path)
@@ -463,7 +493,20 @@ def _check_names(option: str, names: Iterable[str]) -> None:
             )
 
 
-def _warn_of_stars(options: dict[str, Any]) -> None:
+def _check_count(given: Rights, others: Iterable[str], known: User | None = None) -> None:
+    from kvstore.client.ops.users import rights_of
+
+    rights = {right[1:] for right in (*rights_of(given), *(known.rights if known else ()))}
+    if max(len(rights), len({*others, *(known.includes if known else ())})) > MAX_USER_ITEMS:
+        raise BadRequest(
+            f"a user has at most {MAX_USER_ITEMS} rights, and the rights of as many users. Nothing was "
+            "changed. Give a right to a path further up, or share them out with --rights-of"
+        )
+
+
+def _warn_of_surprises(options: dict[str, Any]) -> None:
+    if "" in options["write_prefix"]:
+        output.say("assent: the prefix of --write-prefix is empty, so this user may write all keys")
     for keys in (*options["read"], *options["write"], *options["read_prefix"], *options["write_prefix"]):
         if "*" in keys:
             output.say(f"assent: the * in {keys!r} stands only for itself. A right covers the keys below it")
@@ -476,36 +519,67 @@ def _some_rights(options: dict[str, Any], others: tuple[str, ...]) -> Rights:
     return rights
 
 
+def _find(client: Client, name: str) -> User | None:
+    try:
+        return client.users.show(name)
+    except UserNotFound:
+        return None
+
+
+def _give(client: Client, name: str, given: Rights, others: tuple[str, ...]) -> None:
+    if given:
+        client.users.grant(name, **given)
+    for other in others:
+        client.users.include(name, other)
+
+
+def _grant_command(name: str, given: Rights, others: tuple[str, ...]) -> str:
+    words = ["assent", "user", "grant", name]
+    options: dict[str, Any] = {**given, "rights_of": others}
+    for option, values in sorted(options.items()):
+        flag = "--" + option.replace("_", "-")
+        words += [flag] if values is True else [word for value in values for word in (flag, value)]
+    return shlex.join(words)
+
+
 def _add_or_finish(
     client: Client, name: str, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
 ) -> None:
     """Adds a user, or finishes an earlier call. An existing user is accepted only if it has no right or key
-    beyond those that this call gives it. It gains a right only while nobody can use it."""
+    beyond those that this call gives it. It gains a right only if the same command has created it."""
     from kvstore.client.ops.users import rights_of
 
+    command = _grant_command(name, given, others)
+    begun = None if key is None else Path(f"{key.path}.begun")
+    proof = b"" if key is None else os.fsencode(f"{command}\n{key.keys.cluster_keys!r}\n")
+    known = _find(client, name) or _create(client, name, begun, proof)
+    if known is not None:
+        is_begun = begun is not None and begun.is_file() and begun.read_bytes() == proof
+        gains = set(others) - set(known.includes) or not _covers(known.rights, rights_of(given))
+        if not _is_part_of(known, label, given, others, key) or (gains and not is_begun):
+            text = (
+                f"{name} exists and has other rights or keys, so nothing was changed: `assent user show "
+                f"{name}`. Give it rights with `{command}`, and a key with `assent user key add {name} LABEL`"
+            )
+            raise UserExists(text)
+    _give(client, name, given, others)
+    if begun is not None:
+        begun.unlink(missing_ok=True)
+
+
+def _create(client: Client, name: str, begun: Path | None, proof: bytes) -> User | None:
+    """Creates a user without rights. Returns the user if somebody else was quicker."""
+    if begun is not None:
+        begun.write_bytes(proof)
     try:
-        client.users.add(name, **given)
-        return
-    except UserExists:
-        known = client.users.show(name)
-    gains = set(others) - set(known.includes) or not _covers(known.rights, rights_of(given))
-    if not _is_part_of(known, label, given, others, key) or (gains and _is_in_use(client, known)):
-        text = (
-            f"{name} exists and has other rights or keys: `assent user show {name}`. Change it with "
-            f"`assent user grant {name}` and `assent user key add {name} LABEL`"
-        )
-        raise UserExists(text)
-    if gains:
-        output.say(f"assent: {name} existed with fewer rights, and nobody used it. It gets the others now")
-    if given:
-        client.users.grant(name, **given)
-
-
-def _is_in_use(client: Client, known: User) -> bool:
-    """An unfinished `add` leaves no such user, because the key comes last."""
-    if known.keys or known.password:
-        return True
-    return any(known.name in one.includes for one in client.users.list().users)
+        client.users.add(name)
+    except RequestFailed as refusal:
+        if begun is not None and not refusal.may_be_applied:
+            begun.unlink(missing_ok=True)
+        if not isinstance(refusal, UserExists):
+            raise
+        return client.users.show(name)
+    return None
 
 
 def _covers(rights: Iterable[Right], others: Iterable[Right]) -> bool:

@@ -310,8 +310,56 @@ def test_a_user_that_is_in_use_gains_no_right_by_being_added(
     assert not run(cluster, "add", "web", "--read", "/a").stderr
 
 
-def test_an_add_says_that_it_gives_rights_to_a_user_that_existed(cluster: Cluster) -> None:
-    assert "existed with fewer rights" in run(cluster, "add", "somebody", "--read", "/a").stderr
+def test_an_add_widens_no_user_that_it_has_not_begun(cluster: Cluster) -> None:
+    """A user without key and password may log in by a certificate."""
+    told = run(cluster, "add", "somebody", "--read", "/a b", "--admin", expect=exit_codes.REFUSED).stderr
+    assert "`assent user grant somebody --admin --read '/a b'`" in told
+    assert rights(cluster, "somebody") == [] and os.listdir() == ["root.key"]
+    cluster.fails_at = protocol_codes.GRANT
+    run(cluster, "add", "web", "--read", "/a", expect=exit_codes.UNREACHABLE)
+    cluster.fails_at = None
+    run(cluster, "add", "web", "--admin", expect=exit_codes.REFUSED)
+    assert rights(cluster, "web") == []
+
+
+def test_what_makes_an_admin_is_revoked_last(cluster: Cluster) -> None:
+    run(cluster, "add", "admins", "--admin", "--no-key")
+    for admin in (["--admin"], ["--rights-of", "admins"]):
+        run(cluster, "grant", "somebody", "--read", "/r")
+        run(cluster, "add", "adm", *admin, "--rights-of", "somebody", "--no-key")
+        cluster.fails_at, cluster.is_lost = protocol_codes.EXCLUDE, True
+        run(cluster, "revoke", "adm", *admin, "--rights-of", "somebody", expect=exit_codes.OUTCOME_UNKNOWN)
+        cluster.fails_at = None
+        left = cluster.users.show("adm")
+        assert "somebody" not in left.includes and (left.rights or left.includes)
+        run(cluster, "remove", "adm")
+
+
+def test_an_unfinished_key_is_kept_while_it_is_known_and_never_comes_back(cluster: Cluster) -> None:
+    run(cluster, "add", "x")
+    os.rename("x.key", "x.key.new")
+    old = read_client_keys("x.key.new").pair
+    run(cluster, "key", "add", "x", "other", "--file", "x.key", expect=exit_codes.USAGE)
+    cluster.fails_at = protocol_codes.ADD_KEY
+    run(cluster, "add", "x", expect=exit_codes.UNREACHABLE)
+    cluster.fails_at = None
+    assert read_client_keys("x.key.new").pair == old
+    run(cluster, "remove", "x")
+    run(cluster, "add", "x", "--admin")
+    assert read_client_keys("x.key").pair != old
+
+
+def test_too_many_rights_change_nothing(cluster: Cluster) -> None:
+    many = [f"--read=/{number}" for number in range(protocol_codes.MAX_USER_ITEMS)]
+    run(cluster, "add", "web", "--read=/one", *many, expect=exit_codes.REFUSED)
+    run(cluster, "grant", "somebody", "--read=/one")
+    run(cluster, "grant", "somebody", *many, expect=exit_codes.REFUSED)
+    assert run(cluster, "list").stdout == "somebody\tread /one\t-\n"
+    run(cluster, "add", "web", *many)
+
+
+def test_an_empty_prefix_to_write_is_warned_of(cluster: Cluster) -> None:
+    assert "may write all keys" in run(cluster, "add", "web", "--write-prefix", "").stderr
 
 
 @pytest.mark.parametrize(
