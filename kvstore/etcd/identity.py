@@ -282,8 +282,8 @@ class Logins:
         """Notes a wrong password in the audit log: once a second at most, since anybody can send them."""
         self._wrong_passwords += 1
         if monotonic() - self._told_at >= AUDIT_SECONDS:
-            told = name, self._wrong_passwords, caller.address
-            log.warning("event=login_refused user=%.100r passwords=%d address=%s", *told)
+            told = name[:100], self._wrong_passwords, caller.address
+            log.warning("event=login_refused user=%r passwords=%d address=%s", *told)
             self._told_at, self._wrong_passwords = monotonic(), 0
 
     # -- changes -----------------------------------------------------------------------------------------

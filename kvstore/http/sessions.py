@@ -75,7 +75,7 @@ class Sessions:
         if is_user_name(name.encode("utf-8", "surrogatepass")):
             user, revision = await self._look_up(name, SURELY)
         if (user := await self._if_right(user, password)) is None:
-            log.warning("event=login_refused user=%.100r passwords=1 address=%.100s", name, address)
+            log.warning("event=login_refused user=%r passwords=1 address=%.100s", name[:100], address)
             raise Refusal(401, "password", "the user name or the password is wrong")
         self._attempts.give_back(address, name)
         session = Session(user, await self._visitor(user, SURELY), revision, self._now(), self._now())

@@ -264,7 +264,7 @@ def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
     with_proxy(scenario)
     assert [each.getMessage() for each in caplog.records if each.name == "assent.audit"] == [
         "event=login_refused user='ann' passwords=1 address=192.0.2.1:5",
-        f"event=login_refused user='{'x' * 99} passwords=2 address=192.0.2.1:5",
+        f"event=login_refused user='{'x' * 100}' passwords=2 address=192.0.2.1:5",
     ]
     assert "secret" not in caplog.text
 

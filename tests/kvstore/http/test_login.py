@@ -260,3 +260,8 @@ def test_a_node_with_swapped_certificate_and_key_does_not_start(tmp_path: Path, 
     ended = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
     assert ended.returncode == 2 and ended.stderr.count("are swapped") == 1
     assert f"--{server}-tls-cert" in ended.stderr and not (tmp_path / "n1").exists()
+
+
+def test_a_long_name_keeps_its_quotes_in_the_log(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+    site.browser().log_in("x" * 200, "guess")
+    assert f"user='{'x' * 100}' passwords=1" in caplog.text
