@@ -38,6 +38,7 @@ class Traced(Origin):
         while outer and _is_method_of_lock(outer):
             outer = outer.f_back
         self.acquirer = (id(outer), outer.f_code) if outer else None  # `function`, but outside any subclass
+        self.call = _call_of(outer) if outer else None
         self._job: ref[Any] | None = None  # of a ThreadPoolExecutor
         self._generators: set[int] = set()  # the frames of those that run
         self._calls: list[tuple[int, CodeType, int]] = []  # frame, code and instruction; outermost first
@@ -89,7 +90,7 @@ class Guess:
     def __init__(self, name: bytes) -> None:
         self._name = name
         self._told: set[tuple[str, str]] = set()
-        self._makers: set[tuple[int, CodeType]] = set()  # the frames would keep their variables alive
+        self._makers: set[object] = set()  # the frames would keep their variables alive
         self._workers: WeakSet[Any] | None = None  # when one of the makers acquired the lock
 
     def note_maker(self) -> None:
@@ -99,12 +100,13 @@ class Guess:
             code = frame.f_code
             # A generator may go on to release it, and so may the object of a constructor.
             if not code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR) and code.co_name != "__init__":
-                self._makers.add((id(frame), code))
+                self._makers.add(_call_of(frame))
             frame = frame.f_back
 
     def note_acquired(self, origin: Traced) -> None:
         """Notes the threads and tasks that exist now. A later one may have been given the lock."""
-        self._workers = WeakSet(_workers()) if origin.acquirer in self._makers else None
+        self._workers = WeakSet(_workers()) if origin.call in self._makers else None
+        self._makers.clear()  # they may end now, and a later call may get the id of their frame
 
     def _is_handed_over(self, owner: Traced, origin: Traced) -> bool:
         """Whether a function has made and acquired the lock for this block, and for nobody else."""
@@ -154,6 +156,18 @@ class Guess:
             client_log().warning("event=%s name=%r reason=%r", event, self._name, reason)
 
 
+def _call_of(frame: FrameType) -> object:
+    """Tells a call from those of other statements, whose frames may get the same id."""
+    outer = frame.f_back
+    return id(frame), frame.f_code, outer and (outer.f_code, outer.f_lasti)
+
+
+def _is_own_thread(thread: threading.Thread) -> bool:
+    """A program may choose such a name, too. A thread drops its target when it has done its work."""
+    target = getattr(thread, "_target", _is_own_thread)
+    return thread.name.startswith("assent-") and str(getattr(target, "__module__", "")).startswith("kvstore.")
+
+
 def _is_own(frame: FrameType) -> bool:
     return str(frame.f_globals.get("__name__")).startswith(("kvstore.", "contextlib"))
 
@@ -167,7 +181,7 @@ def _is_method_of_lock(frame: FrameType) -> bool:
 
 def _workers() -> list[Any]:
     """Returns the program's threads, and the tasks of this event loop."""
-    threads = [each for each in threading.enumerate() if not each.name.startswith("assent-")]
+    threads = [each for each in threading.enumerate() if not _is_own_thread(each)]
     return [*threads, *(sys.modules["asyncio"].all_tasks() if current_task() else ())]
 
 

@@ -289,9 +289,29 @@ def test_a_hold_has_the_slots_of_a_subclass(client):
         assert held.tag == "mine"
 
 
-def test_a_block_waits_if_the_helper_has_started_a_thread(client):
+@pytest.mark.parametrize("is_taken_first", [False, True])
+def test_a_later_call_of_a_helper_has_not_made_the_lock(client, is_taken_first):
+    locks = []
+
+    def begin(takes):
+        if not locks:
+            locks.append(client.lock("/it", wait_seconds=0))
+        if takes:
+            locks[0].acquire()
+
+    begin(is_taken_first)
+    if is_taken_first:
+        locks[0].release()
+    begin(True)
+    with pytest.raises(HeldByAnother), locks[0]:
+        pass
+    locks[0].release()
+
+
+@pytest.mark.parametrize("name", ["worker", "assent-job"])
+def test_a_block_waits_if_the_helper_has_started_a_thread(client, name):
     is_over = threading.Event()
-    worker = threading.Thread(target=is_over.wait, args=[WAIT_SECONDS])
+    worker = threading.Thread(target=is_over.wait, args=[WAIT_SECONDS], name=name)
 
     def start_job():
         lock = client.lock("/it", wait_seconds=0)
