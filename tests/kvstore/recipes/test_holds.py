@@ -11,7 +11,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, HeldByAnother, Lock, NotHeld
-from kvstore.client.locks import tenure
+from kvstore.client.locks import guess, tenure
 from kvstore.recipes import Queue, RateLimit, ReadLock, WriteLock
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import Plan
@@ -290,7 +290,9 @@ def test_a_hold_has_the_slots_of_a_subclass(client):
 
 
 @pytest.mark.parametrize("is_taken_first", [False, True])
-def test_a_later_call_of_a_helper_has_not_made_the_lock(client, is_taken_first):
+def test_a_later_call_of_a_helper_has_not_made_the_lock(client, is_taken_first, monkeypatch):
+    # Whether a frame gets the address of an earlier one is chance. Here it always does.
+    monkeypatch.setattr(guess, "id", lambda frame: id(getattr(frame, "f_code", frame)), raising=False)
     locks = []
 
     def begin(takes):
