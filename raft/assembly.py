@@ -39,6 +39,8 @@ from raft.replication.meetings import Home
 from raft.state_machine import StateMachine
 from raft.storage import Storage
 
+CLASS_STOP_TIMEOUTS = 10  # at most, for the commands in the log
+
 
 @dataclass(frozen=True, slots=True)
 class Plan:
@@ -79,6 +81,11 @@ class Assembly:
         except BaseException:
             self.close(has_failed=True)
             raise
+
+    def stop(self) -> None:
+        """May be called from any thread. A leader gets an election timeout to hand over."""
+        timeouts = 1 if self._guard is None else CLASS_STOP_TIMEOUTS
+        self.system.stop(timeouts * self.plan.settings.election_timeout_seconds)
 
     def start_over(self) -> None:
         """Makes a new system, which goes on from another snapshot."""
@@ -180,7 +187,7 @@ class Assembly:
             return applier, IntroducingReplication(core, self.storage, home=home)
         start_over = self._stop_to_start_over
         guard = self._guard = GuardedApplier(machine, fence, session_name, settings, journal, start_over)
-        return guard, GuardedReplication(core, self.storage, home, guard.last_state)
+        return guard, GuardedReplication(core, self.storage, home, guard.last_state, timeout)
 
     def _stop_to_start_over(self, most_runs: int) -> bool:
         self.starts_over = self._has_own_transport and self._runs < most_runs

@@ -146,8 +146,9 @@ class Replica(CommandApi, OperatorApi):
     def stop(self) -> None:
         """End the replica. A leader that runs on a thread first hands over, if another replica can take over.
 
-        Requests under way are abandoned as SHUTTING_DOWN; what is in the log stays there. Returns when
-        everything is closed. If a callback calls it, everything is closed soon after.
+        Requests under way are abandoned as SHUTTING_DOWN; what is in the log stays there. The replica of
+        a class runs that first, and leaves a snapshot. Returns when everything is closed. If a callback calls
+        it, everything is closed soon after.
         """
         if self._is_forked:
             return
@@ -157,7 +158,7 @@ class Replica(CommandApi, OperatorApi):
                 self._finish(None)
             return
         self._is_stopping = True
-        self._system.stop(self.settings.election_timeout_seconds)
+        self._parts.stop()
         if threading.current_thread() is not self._thread:
             self._thread.join()
 

@@ -429,7 +429,7 @@ class GuardedApplier(ReplicaApplier):
         super()._note_restored(index)
 
     def may_stop(self) -> bool:
-        return not self._queue.waiting or self._doubt is not None
+        return not (self._queue.waiting or self._snapshots.restoring) or self._doubt is not None
 
     def last_state(self) -> tuple[Index, Iterator[bytes]] | None:
         """Returns the snapshot for a stop, unless none is needed or allowed. Raises Unstorable."""

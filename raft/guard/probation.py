@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from raft.core.entries import Index, NodeId
 from raft.core.membership import Configuration
-from raft.guard.machine import MARK_BYTES
+from raft.guard.machine import MARK_BYTES, SHORTAGE
 from raft.guard.record import Fingerprint, Record
 
 # For the last peers it waits one election timeout. It waits this many without a quorum of them, which may be
@@ -29,6 +29,7 @@ class Objection(NamedTuple):
     witnesses: frozenset[NodeId]
     own: int = 0  # both are 0 if an outcome differs, and not a fingerprint
     theirs: int = 0
+    is_of_memory: bool = False  # it has sufficed either here or at the witnesses
 
 
 class Probation:
@@ -95,7 +96,8 @@ class Probation:
             for index in range(first_index, fresh.last_index + 1):
                 marks = {node_id: each.between(index, index) for node_id, each in self._records.items()}
                 if witnesses := _against(fresh.between(index, index), marks):
-                    return Objection(index, witnesses)
+                    is_of_memory = SHORTAGE in (fresh.between(index, index), marks[min(witnesses)])
+                    return Objection(index, witnesses, is_of_memory=is_of_memory)
         if (own := self.fingerprint) is not None:
             known = {node_id: record.fingerprint for node_id, record in self._records.items()}
             comparable = {node_id: each for node_id, each in known.items() if each and each[:2] == own[:2]}

@@ -15,9 +15,14 @@ _RENEW: Final = "move its directory aside, start it with joins=True, and call re
 
 
 def of_objection(objection: Objection, node_id: NodeId, command: str, journal: Path | None) -> FenceMark:
-    at, witnesses, own, theirs = objection
+    at, witnesses, own, theirs, is_of_memory = objection
     what = "the state differs from that" if own != theirs else f"{command} has another outcome than it had"
-    if witnesses == {node_id}:
+    if is_of_memory:
+        reason = (
+            f"{command} had a different amount of memory or stack when it first ran, at index {at}. Restart "
+            f"this replica with the program and the limits of that run, or {_RENEW}"
+        )
+    elif witnesses == {node_id}:
         reason = (
             f"{what} before the restart, at index {at}. Start the old program, let it answer a call, and "
             "stop it cleanly: then no command runs again. If the program is the same, its class is not "

@@ -6,9 +6,12 @@ import logging
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from actors import Address
+from raft.actor_messages import Propose, TransferLeadership
 from raft.core import Core
 from raft.core.entries import EntryKind, Index
 from raft.core.errors import Unstorable
+from raft.core.messages import AppendEntries
 from raft.disk.wal import WriteAheadLog
 from raft.guard.messages import DropSkipped, SnapshotWish
 from raft.replication.introductions import IntroducingReplication
@@ -18,7 +21,6 @@ from raft.storage import DiskFull, Storage
 log = logging.getLogger("assent.guard")
 
 KEPT_SEGMENTS: Final = 8  # a longer log does not wait for a quorum to confirm a snapshot
-_LAST_ENTRIES: Final = 4096  # a stop looks for the last command among these
 
 LastState = Callable[[], tuple[Index, Iterator[bytes]] | None]
 
@@ -26,13 +28,16 @@ LastState = Callable[[], tuple[Index, Iterator[bytes]] | None]
 class GuardedReplication(IntroducingReplication):
     """`last_state` gives the applier's state once the loop has ended, or raises Unstorable."""
 
-    def __init__(self, core: Core, storage: Storage, home: Home | None, last_state: LastState) -> None:
+    def __init__(
+        self, core: Core, storage: Storage, home: Home | None, last_state: LastState, patience_seconds: float
+    ) -> None:
         super().__init__(core, storage, home=home)
         self._last_state = last_state
         self._wal = storage if isinstance(storage, WriteAheadLog) else None
         self._confirmed_index: Index = 0
         self._start_index = core.snapshots.index
-        self._stop_index: Index | None = None  # a stop waits for the entries up to here
+        self._patience_seconds = patience_seconds  # of a stop, for the next commit
+        self._progress: tuple[Index, float] | None = None  # during a stop: the commit index, and since when
         self._local |= {SnapshotWish: self._note_wish, DropSkipped: self._drop_skipped}
         self._snapshot_manager.is_paused = True
         self._snapshot_manager.kept = self._kept
@@ -70,17 +75,39 @@ class GuardedReplication(IntroducingReplication):
 
     # -- a clean stop ----------------------------------------------------------------------------------
 
+    # Whatever a replica has acknowledged may be committed. If its last snapshot lacked that, the next program
+    # would run it. So from the wish to stop on, it takes no new command, and waits for those in its log.
+
     def may_stop(self) -> bool:
-        """A command that is in the log, and not in the last snapshot, would be run by the next program."""
+        core, now = self._core, self.now()
+        if self._progress is None or self._progress[0] != core.commit_index:
+            self._progress = core.commit_index, now
+            self._commit_delay.end()
+            core.heartbeat()  # it tells the commit index also to peers that take no more entries
+            self._drive()
+        is_stuck = now - self._progress[1] >= self._patience_seconds
+        return core.delivered_index == core.commit_index and (is_stuck or not self._has_open_commands())
+
+    def _has_open_commands(self) -> bool:
         core = self._core
-        if self._stop_index is None:
-            first_index = max(core.delivered_index, core.last_index - _LAST_ENTRIES) + 1
-            entries = enumerate(core.log.slice(first_index, core.last_index), first_index)
-            commands = (index for index, (_, kind, _) in entries if kind == EntryKind.COMMAND)
-            self._stop_index = max(commands, default=0)
-        self._commit_delay.end()
-        self._drive()
-        return core.delivered_index >= min(self._stop_index, core.last_index)
+        entries = core.log.slice(core.commit_index + 1, core.last_index)
+        return any(kind == EntryKind.COMMAND for _, kind, _ in entries)
+
+    def _step(self, sender: Address, message: object) -> None:
+        if self._progress is not None and type(message) is AppendEntries:
+            known = max(0, self._core.last_index - message.prev_index)
+            if any(kind == EntryKind.COMMAND for _, kind, _ in message.batch.entries[known:]):
+                return  # as if it were lost
+        super()._step(sender, message)
+
+    def _propose(self, message: Propose) -> None:
+        if self._progress is None or message.tickets:  # a forwarder repeats its own for the next leader
+            super()._propose(message)
+
+    def _must_wait(self, message: object) -> bool:
+        if self._progress is not None and type(message) is TransferLeadership:
+            return self._has_open_commands() and self.now() - self._progress[1] < self._patience_seconds
+        return super()._must_wait(message)
 
     def on_stop(self) -> None:
         try:

@@ -96,6 +96,7 @@ class Calls:
             for frame, line in walk_tb(error.__traceback__):
                 place = f"{frame.f_code.co_filename}, line {line}"
             names = [name for name in (*vars(error), *getattr(cls, "__slots__", ())) if hasattr(error, name)]
+            names += ["filename"] * (isinstance(error, OSError) and error.filename is not None)
             attributes = {name: self._or_text(getattr(error, name)) for name in names}
             args = tuple(map(self._or_text, error.args))
             with suppress(Exception):

@@ -49,6 +49,7 @@ class ObjectMachine(Guarded):
     def reset(self) -> None:
         object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
         self._retired: frozenset[str] = frozenset()  # attributes that only another program's __init__ sets
+        self._deleted: frozenset[str] = frozenset()  # such ones that a command has deleted
         self.steps = len(self.first) // STEP_BYTES
 
     @contextmanager
@@ -110,7 +111,8 @@ class ObjectMachine(Guarded):
             self._tried.add(name)
             try:
                 with suppress(MemoryError):  # a snapshot reports it
-                    deque(islice(self.writer().slices(), TRIAL_STEPS), maxlen=0)
+                    deque(islice((writer := self.writer()).slices(), TRIAL_STEPS), maxlen=0)
+                    self._refuse_itself(writer)
             except Unstorable as error:
                 refusal = Unstorable(f"{name}() has run. But since this or an earlier command, {error}")
                 return self.calls.failure(refusal), mark
@@ -123,7 +125,7 @@ class ObjectMachine(Guarded):
     def _content(self) -> list[Any]:
         """The attributes, and then the names that an __init__ has known, with the notes for a reader."""
         attributes = dict(sorted(vars(self.state).items()))
-        known = sorted({*self.names, *self._retired.intersection(attributes)})
+        known = sorted({*self.names, *self._retired, *self._deleted})  # or a rollback would set them anew
         return [attributes, (*known, self._notes)]
 
     def writer(self) -> Writer:
@@ -150,6 +152,7 @@ class ObjectMachine(Guarded):
             writer = self.values.writer(content, "self", is_for_all=True)
         for data in writer.slices():
             yield from (data, b"")
+        self._refuse_itself(writer)
         spare = writer.spare()
         for name, first in self._first_scans.items():
             if name in attributes and not writer.is_shared(attributes[name]):
@@ -158,6 +161,11 @@ class ObjectMachine(Guarded):
                     if step == first[-1]:
                         spare.add(f"self.{name}")
         yield notes.trailer((), frozenset(spare))
+
+    def _refuse_itself(self, writer: Writer) -> None:
+        """A replicated dataclass is a stored type, too. But it would come back as a second object."""
+        if type(self.state) in self.values.by_type and any(each is self.state for each in writer.found):
+            raise Unstorable("the state refers to `self`, which cannot be replicated. Pass it to the method")
 
     def restorer(self) -> Restorer:
         return _Restorer(self)
@@ -168,6 +176,7 @@ class _Restorer:
         self._machine = machine
         self._reader = Reader(machine.values, notes_in=_notes_in)
         self._size_bytes = 0
+        self._dropped: list[str] = []
 
     def feed(self, data: bytes) -> None:
         head = SNAPSHOT_HEAD[self._size_bytes : self._size_bytes + len(data)]
@@ -185,6 +194,9 @@ class _Restorer:
             attributes |= {name: first[name] for name in sorted(added)}
         object.__setattr__(machine.state, "__dict__", attributes)
         machine._retired = frozenset(attributes).intersection(known).difference(machine.names)
+        machine._deleted = frozenset(it for it in known if type(it) is str).difference(
+            attributes, self._dropped
+        )
         machine._shares = self._reader.shares
         machine.steps = self._size_bytes // STEP_BYTES
         machine.tell_change()
@@ -195,6 +207,7 @@ class _Restorer:
         for name in set(attributes).difference(self._machine.names):
             if f"self.{name}" in spare:
                 del attributes[name]
+                self._dropped.append(name)
 
 
 def _notes_in(content: list[Any]) -> bytes:

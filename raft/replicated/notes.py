@@ -6,7 +6,7 @@ have their default wherever they occur. A reader may drop a spare place that it 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -24,6 +24,7 @@ class Layout(NamedTuple):
     layout: int
     names: list[str]  # of the fields of a named tuple
     aliases: list[str]
+    bits: Mapping[str, int] = {}  # of a Flag
 
 
 class Notes(NamedTuple):
@@ -31,8 +32,13 @@ class Notes(NamedTuple):
     spare: frozenset[str]
 
 
+def _layout(own: Own) -> tuple[object, ...]:
+    layout = own.layout, own.names if own.layout == TUPLE else (), own.aliases
+    return (*layout, own.bits) if own.bits else layout
+
+
 def written(types: Iterable[Own], spare: Iterable[str] = ()) -> bytes:
-    layouts = {own.tag: (own.layout, own.names if own.layout == TUPLE else (), own.aliases) for own in types}
+    layouts = {own.tag: _layout(own) for own in types}
     return msgpack.packb((NOTES_FORMAT, layouts, sorted(spare)))  # type: ignore[no-any-return]
 
 

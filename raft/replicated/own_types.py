@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from enum import Enum, EnumType, Flag
-from operator import attrgetter
+from functools import reduce
+from operator import attrgetter, or_
 from types import CodeType, FunctionType
 from typing import Any, Final
 
@@ -34,10 +35,12 @@ class Own(Kind):
         self.aliases: list[str] = []  # its other names in this program
         self.names: list[str] = []  # of its fields
         self.constants: dict[str, Any] = {}  # the defaults that are the same whenever they are made
+        self.bits: dict[str, int] = {}  # of a Flag, by name: a later program may number them anew
         if layout == MEMBER:
             self.make, self.parts = cls.__members__.__getitem__, self._member_name
         elif layout == FLAGS:
             self.parts = lambda value: [value.value]
+            self.bits = {each.name: each.value for each in cls if each.value.bit_count() == 1}
         elif layout == TUPLE:
             self.names, self.parts = list(cls._fields), tuple.__iter__
             defaults = getattr(cls, "_field_defaults", {})
@@ -78,6 +81,13 @@ class Own(Kind):
             raise ValueError(f"{value!r} is no declared member of {self.cls.__name__}")
         return [value.name]
 
+    def renumbered(self, number: int, bits: Mapping[str, int]) -> int:
+        """Returns the number that the same flags have here, which had these `bits` where it was written."""
+        names, rest = flag_names(number, bits)
+        if lacking := [name for name in names if name not in self.cls.__members__]:
+            raise Outdated(f"the flag {self.tag}.{lacking[0]}")
+        return reduce(or_, (self.cls[name].value for name in names), rest)
+
     def _pairs(self, value: Any) -> list[Any]:
         return interleaved(*self.fields(value))
 
@@ -108,6 +118,11 @@ class Own(Kind):
         elif field.default is not MISSING or not field.init:
             return field.default
         raise Outdated(f"a default for {self.tag}.{name}")
+
+
+def flag_names(number: int, bits: Mapping[str, int]) -> tuple[list[str], int]:
+    """Returns the names of the flags that are set, and the bits without a name."""
+    return sorted(name for name, bit in bits.items() if number & bit), number & ~sum(bits.values())
 
 
 def interleaved(names: list[str], values: Sequence[Any]) -> list[Any]:

@@ -217,6 +217,8 @@ class Reader:
             return value
         if own is None or (layout != own.layout and min(layout, own.layout) < TUPLE):
             raise _other_type(tag, own)
+        if stored and stored.bits and stored.bits != own.bits:
+            parts = [own.renumbered(parts[0], stored.bits)]
         if layout < TUPLE:
             return _made(own, parts)
         if layout == FROZEN:

@@ -26,7 +26,7 @@ from raft.replicated.kinds import (
     Kind,
     fixed_zone,
 )
-from raft.replicated.own_types import TUPLE, Own, Types, interleaved, refusal_of
+from raft.replicated.own_types import FLAGS, TUPLE, Own, Types, flag_names, interleaved, refusal_of
 
 SMALL_VALUES: Final = 64
 SMALL_LEVELS: Final = 4
@@ -230,6 +230,9 @@ class Scanner:
             parts = value if kind.nests else kind.parts(value)
             return kind.tag, len(parts), parts  # type: ignore[arg-type]
         plan = self._plans.get(kind) or self._plan(kind)
+        if kind.layout == FLAGS:
+            flags, rest = flag_names(value.value, kind.bits)
+            return plan.name, 1 + len(flags), [*flags, rest]
         if kind.layout < TUPLE:
             return plan.name, 1, kind.parts(value)
         names, values = kind.fields(value)

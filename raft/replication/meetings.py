@@ -45,7 +45,7 @@ class Home(NamedTuple):
     # A displaced node has got its place in the cluster with this id, and is to begin again without data.
     rejoin: Callable[[int], None] = lambda cluster_id: None
     if_disk_lost: str = (
-        "start {name} on the directory that it had. If that is lost, call change(Verb.RENEW, {name!r}) at "
+        "start {name} on the directory that it had. If that is lost, call renew({name!r}) at "
         "the leader or a member that forwards, and this replica gets all data from the others. "
         "For a new cluster, stop all replicas and empty their directories"
     )

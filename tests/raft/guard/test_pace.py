@@ -14,6 +14,7 @@ class Table(Replicated):
 
     def __init__(self):
         self.rows, self.calls = list(range(30_000)), 0
+        self.cache = dict.fromkeys(range(5000))
 
     @command
     def touch(self, seconds=0):
@@ -23,6 +24,10 @@ class Table(Replicated):
     @query
     def spoil(self):
         self.rows[5] = None
+
+    @query
+    def remember(self, key):
+        self.cache[key] = None
 
     @query
     def state(self):
@@ -84,6 +89,14 @@ def test_a_trickle_of_commands_does_not_hide_a_difference(make_world):
             world.at("n1").touch()
             world.run(0.1)
         assert [name for name, replica in world.replicas.items() if replica.fenced] == ["n3"]
+
+
+def test_a_query_that_changes_the_state_while_it_is_read_ends_no_replica(make_world, caplog):
+    with make_world(size=1) as world:
+        slow(world, 0.03)
+        for key in range(1, 200):
+            world.at("n1").remember(-key)
+        assert "a query has changed the state" in caplog.text and world.state("n1") == 1
 
 
 def test_an_idle_cluster_writes_nothing_after_one_comparison(make_world):

@@ -80,6 +80,17 @@ def test_a_success_anywhere_counts_and_those_that_were_short_refuse(world, short
     assert world.states() == [[1, 100]] * 3
 
 
+def test_a_replica_with_more_memory_than_the_quorum_had_is_told_so(tmp_path):
+    with World(tmp_path, Small) as world:
+        world.states()
+        world.stop("n3")
+        with pytest.raises(MemoryError):
+            world.at("n1").open(100)
+        world.start("n3", Halls)
+        assert world.states() == [[], [], REFUSES]
+        assert "amount of memory" in world.replicas["n3"].fenced.reason
+
+
 def test_a_replica_in_doubt_answers_nothing_and_raises_an_alarm(world, caplog):
     world.restart("n1", program=Small)
     world.states()

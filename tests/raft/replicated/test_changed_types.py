@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from raft import Outdated
+from raft import Outdated, Unstorable
 from tests.raft.replicated.programs import Program
 
 FORMS = {
@@ -178,3 +178,38 @@ def test_bytes_that_are_no_call_fail_and_stop_nobody():
     for damaged in (b"tea", b"\xd2\xd2", *(body[:size] for size in range(len(body)))):
         with pytest.raises(ValueError, match="no call"):
             program.apply(damaged)
+
+
+def test_flags_keep_their_names_when_they_get_other_numbers():
+    old = Program("Right = IntFlag('Right', 'READ WRITE')")
+    new = Program("Right = IntFlag('Right', 'ADMIN READ WRITE')")
+    call = old.call("[Right.READ, Right.READ | Right.WRITE, Right(0), Right.WRITE | 64]")
+    expected = [new.value("[Right.READ, Right.READ | Right.WRITE, Right(0), Right.WRITE | 64]")]
+    assert new.apply(call).items == new.restore(old.apply(call).snapshot()).items == expected
+    assert new.fingerprint(old) == old.fingerprint(new)
+    with pytest.raises(Outdated, match=r"the flag Right\.ADMIN"):
+        old.apply(new.call("Right.ADMIN"))
+
+
+def test_a_state_that_refers_to_the_replicated_dataclass_itself_is_refused():
+    program = Program("""
+@dataclass
+class App(Replicated):
+    items: list = field(default_factory=list)
+    @command
+    def put(self, value): self.items.append((value, self))
+""")
+    for attempt in (lambda: program.put("1"), program.snapshot):
+        with pytest.raises(Unstorable, match="refers to `self`"):
+            attempt()
+
+
+def test_a_deleted_attribute_stays_deleted_through_a_program_that_does_not_know_it():
+    source = """
+class App(Base):
+    def __init__(self): self.items, self.old = [], {}
+    @command
+    def put(self, value): del self.old
+"""
+    later = Program().restore(Program(source).put("1").snapshot())
+    assert not hasattr(Program(source).restore(later.snapshot()).machine.state, "old")
