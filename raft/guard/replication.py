@@ -37,7 +37,7 @@ class GuardedReplication(IntroducingReplication):
         self._confirmed_index: Index = 0
         self._start_index = core.snapshots.index
         self._patience_seconds = patience_seconds  # of a stop, for the next commit
-        self._progress: tuple[Index, float] | None = None  # during a stop: the commit index, and since when
+        self._progress: tuple[list[Index], float] | None = None  # of a stop: _known_indexes(), and since when
         self._local |= {SnapshotWish: self._note_wish, DropSkipped: self._drop_skipped}
         self._snapshot_manager.is_paused = True
         self._snapshot_manager.kept = self._kept
@@ -79,17 +79,27 @@ class GuardedReplication(IntroducingReplication):
     # would run it. So from the wish to stop on, it takes no new command, and waits for those in its log.
 
     def may_stop(self) -> bool:
-        core, now = self._core, self.now()
-        if self._progress is None or self._progress[0] != core.commit_index:
-            self._progress = core.commit_index, now
+        core = self._core
+        if self._progress is None or self._progress[0] != self._known_indexes():
+            self._progress = self._known_indexes(), self.now()
             self._commit_delay.end()
             core.heartbeat()  # it tells the commit index also to peers that take no more entries
             self._drive()
-        is_stuck = now - self._progress[1] >= self._patience_seconds
-        return core.delivered_index == core.commit_index and (is_stuck or not self._has_open_commands())
+        return core.delivered_index == core.commit_index and not self._awaits_commits()
 
-    def _has_open_commands(self) -> bool:
+    def _known_indexes(self) -> list[Index]:
+        """Returns the commit index, and on a leader how much of it each live peer can be told."""
         core = self._core
+        live = (peer.match_index for peer in core.progress.values() if peer.is_live and peer.sender is None)
+        return [core.commit_index, *(min(core.commit_index, index) for index in live)]
+
+    def _awaits_commits(self) -> bool:
+        """Whether this log has commands that are not committed, or a peer may have some and not know."""
+        core = self._core
+        if self._progress is None or self.now() - self._progress[1] >= self._patience_seconds:
+            return False
+        if self._progress[0] != (known := self._known_indexes()) or min(known) < core.commit_index:
+            return True
         entries = core.log.slice(core.commit_index + 1, core.last_index)
         return any(kind == EntryKind.COMMAND for _, kind, _ in entries)
 
@@ -105,9 +115,7 @@ class GuardedReplication(IntroducingReplication):
             super()._propose(message)
 
     def _must_wait(self, message: object) -> bool:
-        if self._progress is not None and type(message) is TransferLeadership:
-            return self._has_open_commands() and self.now() - self._progress[1] < self._patience_seconds
-        return super()._must_wait(message)
+        return (type(message) is TransferLeadership and self._awaits_commits()) or super()._must_wait(message)
 
     def on_stop(self) -> None:
         try:
