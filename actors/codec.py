@@ -3,7 +3,8 @@
 A frame is a version byte and one msgpack array [tag, [field, ...], tag, [field, ...], ...]. All messages for
 one destination share a frame. Frames from this process are trusted, and decoded at C speed. Frames of other
 nodes are checked field by field against their classes (see untrusted_decoding.py), and raise only
-MalformedFrame. A tag is never reused.
+MalformedFrame. A sender checks the fields as their receiver will, so that its defect shows where it is. A
+tag is never reused.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ import msgpack
 from actors.errors import MalformedFrame
 from actors.untrusted_decoding import (
     LARGEST_INTEGER,
+    MAX_ELEMENTS,
     Reader,
     read_array_header,
     read_fields,
@@ -44,6 +46,8 @@ PLAIN_TYPES = (int, str, bytes, bool)
 MAX_PLAIN_FIELDS = 32
 # A frame of this size takes less than 100 KiB, whatever is nested in it.
 SMALL_FRAME_BYTES = 1024
+# msgpack reads back whatever it wrote of these. It refuses a dict whose keys are not str or bytes.
+_SCALAR_TYPES = frozenset({*PLAIN_TYPES, float, type(None)})
 
 Fields = Callable[[Any], Sequence[Any]]
 Build = Callable[..., object]
@@ -60,7 +64,9 @@ def _no_integers(_: object) -> tuple[int, ...]:
 class _Kind:
     """How one class is encoded and decoded; owned by its Codec."""
 
-    __slots__ = ("build", "fields", "integers", "plain", "readers", "restore", "tag")
+    __slots__ = (
+        "build", "fields", "hints", "integers", "may_refuse", "plain", "readers", "restore", "tag",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -77,6 +83,8 @@ class _Kind:
         self.readers = readers  # None: not accepted from another node
         self.plain: tuple[type, ...] | None = None  # the fields' types, if all are plain scalars
         self.integers: Fields = _no_integers  # the integers among its fields, if it is plain
+        self.hints: dict[str, object] = {}  # the annotations of its fields in their order, if it is remote
+        self.may_refuse = False  # `build` runs code of the program, which may raise
 
 
 class _ArrayBudget:
@@ -116,6 +124,7 @@ class Codec:
         is_express: bool = False,
         encode: Callable[[Any], tuple[Any, ...]] | None = None,
         decode: Callable[..., Any] | None = None,
+        always_decodes: bool = False,
     ) -> None:
         """Register a class under a tag. With `remote=True`, it is also accepted from other nodes.
 
@@ -125,7 +134,11 @@ class Codec:
         By default, the fields are those of a dataclass or NamedTuple. Otherwise `encode` returns the fields
         as a tuple, and `decode` takes them as positional arguments. Each field of a remote class needs an
         annotation, at its class or at the parameter of `decode`: int, str, bytes, bool, an int or str
-        enumeration, one of these or None, or a list or tuple of these.
+        enumeration, one of these or None, or a list or tuple of these. An int is in 0..2**63-1, and a list
+        has at most 65 536 elements.
+
+        A sender tries `decode` or `__post_init__` on each message, to learn whether the receiver would refuse
+        it. `always_decodes=True` saves that time, for a class that takes back all fields that it gives.
         """
         assert 0 <= tag < 2**31, f"tag {tag} of {cls.__name__} is out of range"
         assert tag not in self._by_tag, f"tag {tag} of {cls.__name__} is taken"
@@ -145,6 +158,8 @@ class Codec:
         readers = tuple(reader_for(hints[name]) for name in names) if remote else None
         restore = build if decode else _converting(build, _converters(names, hints))
         kind = _Kind(tag, fields, build, restore, readers)
+        kind.hints = {name: hints[name] for name in names} if remote else {}
+        kind.may_refuse = not always_decodes and (decode is not None or hasattr(cls, "__post_init__"))
         if remote and all(hints[name] in PLAIN_TYPES for name in names) and len(names) <= MAX_PLAIN_FIELDS:
             kind.plain = tuple(hints[name] for name in names)  # type: ignore[misc]
             if places := [place for place, name in enumerate(names) if hints[name] is int]:
@@ -159,12 +174,71 @@ class Codec:
         return self.join([self.encode_one(message) for message in messages])
 
     def encode_one(self, message: object) -> bytes:
-        """Returns a frame with a single message."""
-        try:
-            kind = self._by_class[type(message)]
-        except KeyError:
-            raise TypeError(f"{type(message).__name__} is not registered with the codec") from None
+        """Returns a frame with a single message, whatever its fields are."""
+        kind = self._by_class.get(type(message)) or _unregistered(message)
+        return self._frame(kind, kind.fields(message))
+
+    def encode_local(self, message: object) -> bytes:
+        """Returns a frame for an actor of this node. Raises ValueError if decode_local() would fail."""
+        kind = self._by_class.get(type(message)) or _unregistered(message)
         fields = kind.fields(message)
+        frame = self._frame(kind, fields)
+        if (
+            kind.may_refuse
+            or kind.restore is not kind.build
+            or not _SCALAR_TYPES.issuperset(map(type, fields))
+        ):
+            self.check_local(message, frame)
+        return frame
+
+    def check_local(self, message: object, frame: bytes) -> None:
+        """Raises ValueError if decode_local() would fail on this message's frame."""
+        kind = self._by_class[type(message)]
+        try:
+            fields = msgpack.unpackb(memoryview(frame)[1:])[1]
+            if kind.may_refuse or kind.restore is not kind.build:
+                kind.restore(*fields)
+        except Exception as error:
+            raise ValueError(f"no actor can receive this {type(message).__name__}: {error}") from error
+
+    def encode_remote(self, message: object) -> bytes:
+        """Returns a frame for another node. Raises ValueError if decode_remote() would refuse its fields.
+
+        A class without `remote=True` is not checked: only the receiver's codec needs to have that.
+        """
+        kind = self._by_class.get(type(message)) or _unregistered(message)
+        fields = kind.fields(message)
+        if tuple(map(type, fields)) == kind.plain and not kind.may_refuse:
+            bits = 0
+            for number in kind.integers(fields):
+                bits |= number  # negative if any of them is
+            if 0 <= bits <= LARGEST_INTEGER:
+                return self._frame(kind, fields)
+        frame = self._frame(kind, fields)
+        if kind.may_refuse or not _are_plainly_right(fields, kind.hints):
+            self.check_remote(message, frame)
+        return frame
+
+    def check_remote(self, message: object, frame: bytes) -> None:
+        """Raises ValueError if decode_remote() would refuse the fields in this message's frame."""
+        kind = self._by_class[type(message)]
+        try:
+            if kind.readers is not None:
+                self.decode_remote(frame)
+        except MalformedFrame as error:
+            what = type(message).__name__ + self._refused_field(kind, kind.fields(message))
+            raise ValueError(f"no other node would accept this {what}: {error.reason}") from error
+
+    def _refused_field(self, kind: _Kind, fields: Sequence[Any]) -> str:
+        """Returns words that name the first field that its reader refuses, or nothing."""
+        for name, reader, value in zip(kind.hints, kind.readers or (), fields):
+            try:
+                reader(self._pack(value), 0)
+            except MalformedFrame:
+                return f", because of its field {name}"
+        return ""
+
+    def _frame(self, kind: _Kind, fields: Sequence[Any]) -> bytes:
         if fields and type(fields[-1]) is bytes and len(fields[-1]) >= _MIN_LONG_BYTES:
             return self._encode_long(kind.tag, fields)
         frame = _VERSION_BYTE + self._pack((kind.tag, fields))
@@ -173,7 +247,7 @@ class Codec:
         return frame
 
     def _encode_long(self, tag: int, fields: Sequence[Any]) -> bytes:
-        """Returns the same frame as encode_one(), and copies the last field once, not three times."""
+        """Returns the same frame as _frame(), and copies the last field once, not three times."""
         head = self._pack((tag, (*fields[:-1], b"")))[: -len(_NO_BYTES)]
         return b"".join((_VERSION_BYTE, head, _LONG_BYTES_HEADER(0xC6, len(fields[-1])), fields[-1]))
 
@@ -246,6 +320,21 @@ class Codec:
         if offset != len(frame):
             raise MalformedFrame("bytes behind the last message")
         return messages
+
+
+def _unregistered(message: object) -> typing.NoReturn:
+    raise TypeError(f"{type(message).__name__} is not registered with the codec")
+
+
+def _are_plainly_right(fields: Sequence[Any], hints: dict[str, object]) -> bool:
+    """Tells, without a step of Python for each element, that all fields are right. False decides nothing."""
+    for value, hint in zip(fields, hints.values()):
+        if type(value) is list and hint in (list[bytes], list[str]):
+            if len(value) > MAX_ELEMENTS or not set(map(type, value)) <= set(typing.get_args(hint)):
+                return False
+        elif type(value) is not hint or (type(value) is int and not 0 <= value <= LARGEST_INTEGER):
+            return False
+    return len(fields) == len(hints)
 
 
 def _field_names(cls: type) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ SHORT_PAUSES_SECONDS = 1.0
 
 
 class Sender:
-    """A DEALER to a mailbox or to a peer; owned by its transport."""
+    """A DEALER to a peer; owned by its transport."""
 
     __slots__ = ("send", "socket")
 
@@ -33,8 +33,10 @@ class PeerLink:
         "descriptor",
         "endpoint",
         "express",
+        "has_sent_ordinary",
         "is_connected",
         "keys",
+        "mended_at",
         "ordinary",
         "reconnect_from",
         "rests_until",
@@ -64,7 +66,24 @@ class PeerLink:
 
     def leave_to_libzmq(self) -> None:
         """Hold off `reconnect` for a while: the connection was just made, or just broke."""
-        self.reconnect_from = time.monotonic() + SHORT_PAUSES_SECONDS
+        self.mended_at = time.monotonic()  # or when the connections last began anew in another way
+        self.reconnect_from = self.mended_at + SHORT_PAUSES_SECONDS
+        self.has_sent_ordinary = False  # since then: if that socket takes no frame now, its queue is full
+
+    def mend(self, attempt_seconds: float) -> bool:
+        """Make the missing connections anew, once the last attempt has had its time. Tells whether it tried.
+
+        libzmq never connects again after a handshake with a socket of another type or mechanism.
+        """
+        now = time.monotonic()
+        if now < self.mended_at + attempt_seconds or self.rests_until is not None:
+            return False
+        self.mended_at = now
+        is_busy = self.is_connected and self.has_sent_ordinary
+        for sender in () if is_busy or not self.endpoint.numeric else (self.ordinary, self.express):
+            if not int(sender.socket.get(EVENTS)) & _POLLOUT:
+                sockets.move(sender.socket, self.endpoint.numeric, self.endpoint.numeric)
+        return True
 
     def rest(self, pause_seconds: float) -> None:
         """Make no attempt to connect for a while. Then the owner calls `reconnect`, or earlier."""
@@ -87,6 +106,7 @@ class PeerLink:
 
     def _move(self, former: str) -> None:
         """Connect to the present endpoint, in place of the former one."""
+        self.mended_at = time.monotonic()
         if self.rests_until is not None:
             self.rests_until, former = None, ""
         if self.endpoint.numeric:

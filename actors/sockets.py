@@ -69,24 +69,6 @@ def make_context() -> zmq.Context[Socket]:
     return context
 
 
-def mailbox_socket(context: zmq.Context[Socket], limits: TransportLimits) -> Socket:
-    """Makes the ROUTER of an actor. The routing id of a frame is the name of the sending actor."""
-    socket = context.socket(zmq.ROUTER)
-    socket.set(zmq.LINGER, 0)
-    # Over inproc, the limit of a queue is the sum of both ends' marks. Here the sender has nearly all of it.
-    socket.set(zmq.RCVHWM, 1)
-    return socket
-
-
-def mailbox_sender(context: zmq.Context[Socket], limits: TransportLimits, sender: str) -> Socket:
-    """Makes the DEALER from one actor to another's mailbox."""
-    socket = context.socket(zmq.DEALER)
-    socket.set(zmq.LINGER, 0)
-    socket.set(zmq.SNDHWM, max(1, limits.mailbox_frames - 1))
-    socket.set(zmq.ROUTING_ID, sender.encode())
-    return socket
-
-
 def peer_listener(context: zmq.Context[Socket], limits: TransportLimits) -> Socket:
     """Makes the ROUTER that receives from all other nodes.
 

@@ -102,6 +102,7 @@ class System:
         self.stay_awake = transport.stay_awake
         # Transports that were written for version 0.1 have no such method.
         self._reconnect: Callable[[str], None] = getattr(transport, "reconnect", lambda node: None)
+        self._check_process: Callable[[], None] = getattr(transport, "check_process", lambda: None)
         self.counters = Counters(clock)
         self.turn_seconds = Histogram()  # the work of each turn, without the wait before it
         # Frames to and from each present peer, without their headers.
@@ -109,7 +110,8 @@ class System:
         self.received_bytes: dict[str, int] = {}
         self._transport = transport
         self._codec = codec
-        self._encode: Encode = codec.encode_one
+        self._encode_local: Encode = codec.encode_local
+        self._encode_remote: Encode = codec.encode_remote
         self._cells: list[_Cell] = []  # in the order in which they run
         self._rounds: list[_Cell] = []  # the same list twice: a turn goes through it once
         self._turn_enders: list[_Cell] = []  # those that have an `on_turn_end`
@@ -220,7 +222,7 @@ class System:
             self._called.add(endpoint)
         if self._transport.reaches(link):
             header = self._prefixes.header(actor.name, Address(ANYBODY, actor.name), True)
-            self._transport.send_peer(link, header, self._encode(message), True)
+            self._transport.send_peer(link, header, self._encode_remote(message), True)
 
     def hang_up(self, endpoint: str) -> None:
         if endpoint in self._called:
@@ -304,6 +306,7 @@ class System:
         """Start the actors, unless they run already. From here on, this thread owns the system."""
         if self._owner is not None:
             return
+        self._check_process()
         self._owner = get_ident()
         for cell in self._cells:
             cell.actor.on_start()
@@ -353,35 +356,40 @@ class System:
         return None if earliest == NEVER else earliest
 
     def flush(self, actor: Actor) -> None:
-        """Send an actor's outbox: one frame for each destination, each message encoded once."""
+        """Send an actor's outbox: one frame for each destination, each message encoded once.
+
+        Raises if a receiver would refuse the fields of a message. What was not sent by then is dropped.
+        """
         outbox = actor._outbox
         if not outbox:
             return
         assert self._owner == get_ident(), f"actor {actor.name} sends from a thread that is not its own"
-        encode = self._encode
+        encode_local, encode = self._encode_local, self._encode_remote
         if len(outbox) > 1:
-            encode = _once(encode)
-        for to, messages in outbox.items():
-            cell = self._own.get(to)
-            if cell is not None:
+            encode_local, encode = _once(self._codec)
+        try:
+            for to, messages in outbox.items():
+                cell = self._own.get(to)
+                if cell is not None:
+                    if len(messages) == 1:
+                        frame = encode_local(messages[0])
+                    else:
+                        frame = self._codec.join([*map(encode_local, messages)])
+                    self._transport.send_local(actor.name, to.actor, frame)
+                    cell.is_stirred = True
+                    continue
+                assert to.node != self.node, f"actor {actor.name} sends to {to.actor}, which does not exist"
+                if to.node in self._muted:
+                    continue
                 if len(messages) == 1:
-                    frame = encode(messages[0])
+                    is_express = type(messages[0]) in self._codec.express
+                    header, frame = self._prefixes.header(actor.name, to, is_express), encode(messages[0])
+                    if self._transport.send_peer(to.node, header, frame, is_express):
+                        self.sent_bytes[to.node] += len(frame)
                 else:
-                    frame = self._codec.join([*map(encode, messages)])
-                self._transport.send_local(actor.name, to.actor, frame)
-                cell.is_stirred = True
-                continue
-            assert to.node != self.node, f"actor {actor.name} sends to {to.actor}, which does not exist"
-            if to.node in self._muted:
-                continue
-            if len(messages) == 1:
-                is_express = type(messages[0]) in self._codec.express
-                header, frame = self._prefixes.header(actor.name, to, is_express), encode(messages[0])
-                if self._transport.send_peer(to.node, header, frame, is_express):
-                    self.sent_bytes[to.node] += len(frame)
-            else:
-                self._send_joined(actor.name, to, messages, encode)
-        outbox.clear()
+                    self._send_joined(actor.name, to, messages, encode)
+        finally:
+            outbox.clear()  # a sender that catches the error must send nothing twice
 
     def hand_over(self, sender: Actor, name: str, message: object) -> None:
         """Send the object itself to an actor of this process, after all that was sent to it before."""
@@ -585,14 +593,26 @@ class System:
             self.flush(cell.actor)
 
 
-def _once(encode: Encode) -> Encode:
-    """Returns an `encode` that encodes a message only once, though it goes to several destinations."""
-    encoded: dict[int, bytes] = {}  # by the message's identity; the outbox keeps the messages alive
+def _once(codec: Codec) -> tuple[Encode, Encode]:
+    """Returns an `encode` for this node and one for peers. Together they encode each message only once."""
+    # Frames by their message's identity; the outbox keeps the messages alive.
+    local: dict[int, bytes] = {}
+    remote: dict[int, bytes] = {}
 
-    def encode_once(message: object) -> bytes:
-        frame = encoded.get(id(message))
-        if frame is None:
-            frame = encoded[id(message)] = encode(message)
-        return frame
+    def encode_local(message: object) -> bytes:
+        key = id(message)
+        if key not in local:
+            if key in remote:
+                codec.check_local(message, remote[key])
+            local[key] = remote.get(key) or codec.encode_local(message)
+        return local[key]
 
-    return encode_once
+    def encode_remote(message: object) -> bytes:
+        key = id(message)
+        if key not in remote:
+            if key in local:
+                codec.check_remote(message, local[key])
+            remote[key] = local.get(key) or codec.encode_remote(message)
+        return remote[key]
+
+    return encode_local, encode_remote

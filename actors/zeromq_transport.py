@@ -1,6 +1,6 @@
 """The transport on ZeroMQ sockets: may know zmq and bytes, nothing of messages or actors' behaviour.
 
-Within a node, every actor has a ROUTER bound to inproc://, and every sender a DEALER to it. Between nodes,
+Within a node, every actor has a ROUTER bound to inproc://, and its senders share a DEALER. Between nodes,
 each node has one ROUTER, and two DEALERs for each peer, one of them for express frames. All sockets belong to
 the thread of the loop; only a publisher is lent to another one.
 
@@ -32,7 +32,8 @@ from actors.drop_counters import Counters
 from actors.encrypted_port import KeyedPort
 from actors.errors import EndpointUnusable
 from actors.host_lookup import NamedEndpoint, Names
-from actors.peer_link import PeerLink, Sender
+from actors.mailbox import Mailbox
+from actors.peer_link import PeerLink
 from actors.peer_public_key_search import PeerKeys
 from actors.port import Port
 from actors.private_port import PrivatePort
@@ -43,6 +44,7 @@ from actors.transport import PEER_PORT, TransportLimits
 
 _SETTLE_SECONDS = 0.002
 _JAM_LOOK_SECONDS = 0.1
+_LONGEST_POLL_SECONDS = 86_400.0  # poll() takes no more than 24 days; the loop then waits again
 _AWAKE_SECONDS = 0.0009  # less than the shortest timeout of a poll
 
 
@@ -59,10 +61,10 @@ class ZeroMqTransport:
         if guard is not None:
             sockets.require_encryption()
         self._context = sockets.make_context()
+        self._process_id = os.getpid()
         self._poller = select.poll()  # has all descriptors to wait for
         self._stays_awake = False  # the next wait begins without sleep
-        self._mailboxes: dict[str, Socket] = {}
-        self._senders: dict[tuple[str, str], Sender] = {}
+        self._mailboxes: dict[str, Mailbox] = {}
         self.mail: defaultdict[str, int] = defaultdict(int)  # waiting frames by actor, without zeros
         self._ports: dict[str, Port] = {}
         self._publishers: dict[str, Publisher] = {}  # by port
@@ -89,16 +91,15 @@ class ZeroMqTransport:
         self._node = node
         self._counters = counters
 
+    def check_process(self) -> None:
+        """Raises RuntimeError in a forked child, which has none of libzmq's threads, and would hang."""
+        if os.getpid() != self._process_id:
+            raise RuntimeError("this transport was made before a fork; make it and its System in the child")
+
     # Putting it together.
 
     def open_mailbox(self, actor: str) -> None:
-        socket = sockets.mailbox_socket(self._context, self.limits)
-        sockets.bind(socket, f"inproc://{actor}")
-        self._mailboxes[actor] = socket
-        # Now and not at the first use, because clients may have taken all descriptors by then.
-        for other in self._mailboxes:
-            for pair in {(actor, other), (other, actor)}:
-                self._connect_mailbox(*pair)
+        self._mailboxes[actor] = Mailbox(self._context, actor, self.limits.mailbox_frames)
 
     def open_peer_port(self, endpoint: str) -> None:
         self._open(PEER_PORT, sockets.peer_listener(self._context, self.limits), endpoint)
@@ -199,7 +200,15 @@ class ZeroMqTransport:
             peer.close()
 
     def reaches(self, node: str) -> bool:
-        return node in self._peers and self._look_at_connection(node)
+        if node not in self._peers:
+            return False
+        if not self._look_at_connection(node):
+            self._mend(node)  # the caller will send nothing, so no send would do this
+        return self._peers[node].is_connected
+
+    def _mend(self, node: str) -> None:
+        if self._peers[node].mend(self.limits.peer_handshake_seconds):
+            self._look_at_connection(node)
 
     def reconnect(self, node: str) -> None:
         peer, now = self._peers[node], time.monotonic()
@@ -273,6 +282,7 @@ class ZeroMqTransport:
     # Waiting.
 
     def wait(self, timeout_seconds: float | None) -> None:
+        self.check_process()
         while self._unsure:
             name = self._unsure.pop()
             if int(self._ports[name].socket.get(EVENTS)) & POLLIN:
@@ -293,7 +303,7 @@ class ZeroMqTransport:
                 timeout_seconds = max(0.0, timeout_seconds - _AWAKE_SECONDS)
         # Python rounds up to milliseconds, so the wait does not end before its deadline.
         for descriptor, _ in signalled or self._poller.poll(
-            None if timeout_seconds is None else timeout_seconds * 1000.0
+            None if timeout_seconds is None else min(timeout_seconds, _LONGEST_POLL_SECONDS) * 1000.0
         ):
             self._callbacks[descriptor]()
         if self._limit_is_due:
@@ -371,32 +381,11 @@ class ZeroMqTransport:
     # Sending.
 
     def send_local(self, sender: str, actor: str, frame: bytes) -> bool:
-        found = self._senders.get((sender, actor))
-        if found is None:
-            found = self._connect_mailbox(sender, actor)
-        try:
-            found.send(frame, DONTWAIT)
-        except zmq.Again:
-            # The socket learns only now and then how much the mailbox has read, or when it is asked.
-            if not self._retry_local(found, frame):
-                self._counters.report("mailbox_full", f"actor={actor} sender={sender}")
-                return False
+        if not self._mailboxes[actor].put(sender, frame):
+            self._counters.report("mailbox_full", f"actor={actor} sender={sender}")
+            return False
         self.mail[actor] += 1
         return True
-
-    def _retry_local(self, sender: Sender, frame: bytes) -> bool:
-        sender.socket.get(EVENTS)
-        try:
-            sender.send(frame, DONTWAIT)
-        except zmq.Again:
-            return False
-        return True
-
-    def _connect_mailbox(self, sender: str, actor: str) -> Sender:
-        socket = sockets.mailbox_sender(self._context, self.limits, sender)
-        sockets.connect(socket, f"inproc://{actor}")
-        found = self._senders[(sender, actor)] = Sender(socket)
-        return found
 
     def send_peer(self, node: str, header: bytes, frame: bytes, is_express: bool) -> bool:
         if len(frame) > self.limits.peer_frame_bytes:
@@ -414,10 +403,13 @@ class ZeroMqTransport:
         except zmq.Again:
             # There is no connection, or its queue is full.
             self._look_at_connection(node)
+            self._mend(node)
             self._counters.report("peer_unreachable", f"peer={node}")
             return False
-        if is_express and not peer.is_connected:
-            self._look_at_connection(node)
+        if not is_express:
+            peer.has_sent_ordinary = True
+        if not peer.is_connected and not self._look_at_connection(node):
+            self._mend(node)
         return True
 
     def send_frame(self, port: str, connection: bytes, payload: bytes) -> bool:
@@ -429,11 +421,10 @@ class ZeroMqTransport:
     # Receiving.
 
     def receive_local(self, actor: str) -> tuple[str, bytes]:
-        receive = self._mailboxes[actor].recv
         left = self.mail.pop(actor) - 1
         if left:
             self.mail[actor] = left
-        return receive(DONTWAIT).decode(), receive(DONTWAIT)
+        return self._mailboxes[actor].take()
 
     def receive_port(self, port: str) -> list[tuple[bytes, bytes]]:
         """Returns the last two parts of each frame. Counts and drops frames with a wrong number of parts.
@@ -458,8 +449,6 @@ class ZeroMqTransport:
         self._connection_limit.close()
         for mailbox in self._mailboxes.values():
             mailbox.close()
-        for sender in self._senders.values():
-            sender.socket.close()
         for peer in self._peers.values():
             peer.close()
         self._names.close()
