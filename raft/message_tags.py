@@ -96,7 +96,12 @@ def register_messages(codec: Codec) -> None:
     for tag, cls in _PEER_TAGS.items():
         codec.register(tag, cls, remote=True, is_express=cls in _EXPRESS)
     codec.register(
-        _APPEND_ENTRIES_TAG, AppendEntries, remote=True, encode=_append_fields, decode=_append_of_fields
+        _APPEND_ENTRIES_TAG,
+        AppendEntries,
+        remote=True,
+        encode=_append_fields,
+        decode=_append_of_fields,
+        always_decodes=True,
     )
     for offset, cls in enumerate((*LOCAL_MESSAGES, *SNAPSHOT_MESSAGES)):
         codec.register(FIRST_LOCAL_TAG + offset, cls)

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import join_address
 from kvstore.protocol.member_notes import Note, note_of, with_note
+from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
 
 # Members call every second, and connect again within two. So the founders hear those that reach them.
@@ -301,7 +302,8 @@ def _agree(view: View, heard: list[Hello]) -> Decision:
     plan = first.promise
     is_current = plan is not None and (plan.names, plan.storage_ids) == (names, storage_ids)
     if first is own and not (plan and is_current and all((each.promise or plan) <= plan for each in heard)):
-        plan = Plan(max(each.promised_round for each in heard) + 1, view.new_id, names, storage_ids)
+        last_round = max(each.promised_round for each in heard)  # a peer may name the largest that fits
+        plan = Plan(min(last_round + 1, MAX_INTEGER), view.new_id, names, storage_ids)
     elif plan is None or not is_current:
         return Wait(f"{own.name} waits for {first.name} to propose a cluster", False)
     if plan != own.promise:

@@ -10,6 +10,7 @@ import logging
 from typing import Final
 
 from raft.applier.fingerprint_comparison import CHECK_EVERY, Difference, Divergence
+from raft.core.crc import crc32
 from raft.core.entries import Index, NodeId
 from raft.core.errors import StateDamaged
 from raft.core.membership import Configuration
@@ -33,6 +34,8 @@ class StateCheck:
     def __init__(self, machine: object, fence: Fence, *, check_every: int = CHECK_EVERY) -> None:
         self._fingerprint = overridden(machine, BaseStateMachine.fingerprint)
         version = getattr(machine, "fingerprint_version", 0)
+        if not isinstance(version, int) or isinstance(version, bool) or not 0 <= version < NEVER:
+            version = crc32(repr(version).encode())  # a report has room only for such a number
         self._divergence = Divergence(version, every=check_every)
         self._check_every = check_every
         self.fence = fence

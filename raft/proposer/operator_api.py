@@ -79,7 +79,7 @@ class OperatorApi(ABC):
             addresses = {node: without_wildcard(endpoint, peers) for node, endpoint in addresses.items()}
         except EndpointUnusable as error:
             raise ConfigurationRefused(ConfigurationReason.BAD_REQUEST, str(error)) from None
-        question = ChangeConfiguration(0, verb, list(nodes), addresses, force)
+        question = ChangeConfiguration(0, verb, list(nodes), addresses, bool(force))
         return self._send_on(question, timeout_seconds, on_end)
 
     def transfer_leadership(

@@ -111,3 +111,8 @@ def test_two_clusters_that_share_a_disk_never_both_get_a_majority(seed):
             nodes[at] = own
             said[at].append(own)
     assert sum(len(each) >= 2 for each in members.values()) <= 1
+
+
+def test_a_promise_in_the_last_round_leads_to_no_plan_that_cannot_be_sent():
+    last = Plan(2**63 - 1, 5, NAMES, (1, 2, 3))
+    assert decide(view(A, B.promising(last), C)) == Promise(last._replace(cluster_id=77))
