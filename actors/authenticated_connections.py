@@ -64,7 +64,6 @@ class KeyedConnections:
         "_key_numbers",
         "_late",
         "_most_of_key",
-        "_next_number",
         "_opened",
         "_port",
         "_refused",
@@ -77,6 +76,7 @@ class KeyedConnections:
         "guard",
         "handles",
         "left_topics",
+        "next_number",
     )
 
     def __init__(self, port: str, guard: Guard, most_of_key: int) -> None:
@@ -85,7 +85,7 @@ class KeyedConnections:
         self.guard = guard
         self._most_of_key = most_of_key
         self._key_numbers: dict[bytes, int] = {}  # by public key, for the keys that were let in
-        self._next_number = 1  # of the next connection that is let in
+        self.next_number = 1  # of the next connection that is let in
         # A connection with a smaller number was cut, unless it is in `by_user_id`.
         self._trusted_from = 1
         self._opened: dict[int, int] = {}  # by descriptor: the least number that its connection can have
@@ -108,7 +108,7 @@ class KeyedConnections:
 
     def open(self, descriptor: int) -> None:
         self.close(descriptor)
-        self._opened[descriptor] = self._next_number
+        self._opened[descriptor] = self.next_number
 
     def close(self, descriptor: int) -> None:
         self._opened.pop(descriptor, None)
@@ -117,7 +117,7 @@ class KeyedConnections:
     def close_all(self) -> None:
         for descriptor in list(self._opened):
             self.close(descriptor)
-        self._forget_silent(self._next_number)
+        self._forget_silent(self.next_number)
 
     def admit(self, public_key: bytes, asked_at: float, address: str = "") -> str | None:
         """Returns the User-Id of a new connection, or None if this key may not connect.
@@ -135,8 +135,8 @@ class KeyedConnections:
         if key_number != EVERYTHING and not self._has_room(key_number):
             raise NoRoom(f"key={key_number} most={self._most_of_key}")
         self._key_numbers[public_key] = key_number
-        number = self._next_number
-        self._next_number += 1
+        number = self.next_number
+        self.next_number += 1
         if key_number != EVERYTHING:
             self._silent[number] = key_number
             self._shares[key_number] += 1
@@ -146,7 +146,7 @@ class KeyedConnections:
         if self._is_full(key_number):
             # Any silent connection may have ended. Those older than the oldest open one certainly have.
             open_ones = (least for number, least in self._opened.items() if number not in self._by_descriptor)
-            self._forget_silent(next(open_ones, self._next_number))
+            self._forget_silent(next(open_ones, self.next_number))
         return not self._is_full(key_number)
 
     def _is_full(self, key_number: int) -> bool:
@@ -177,7 +177,7 @@ class KeyedConnections:
         if number < self._trusted_from:
             return None
         connection = KeyedConnection(user_id, key_number, HANDLE.pack(key_number, number), descriptor)
-        if number >= self._opened.get(descriptor, self._next_number):
+        if number >= self._opened.get(descriptor, self.next_number):
             self._by_descriptor[descriptor] = self.by_user_id[user_id] = connection
             self.handles.add(connection.handle)
             self._shares[key_number] += 1
@@ -206,8 +206,8 @@ class KeyedConnections:
             self._key_numbers = {key: n for key, n in self._key_numbers.items() if n not in removed}
             # Nobody knows the key of a connection that has sent nothing yet.
             doomed |= self._opened.keys() - self._by_descriptor.keys()
-            self._trusted_from = self._next_number
-            self._forget_silent(self._next_number)
+            self._trusted_from = self.next_number
+            self._forget_silent(self.next_number)
         for descriptor in doomed:
             self._forget(descriptor)
         return sorted(doomed)

@@ -134,7 +134,7 @@ class _LimitedPort:
         self.monitor = monitor
         self.connections = connections
         self.keyed = keyed  # None: there are no keys
-        self.origins = Origins(connections)  # filled only without keys
+        self.origins = Origins()  # filled only without keys
         self.excess: set[int] = set()  # descriptors of connections to cut
 
 
@@ -239,8 +239,10 @@ class ConnectionLimit:
             event, number = _EVENT.unpack(port.monitor.recv_multipart(zmq.DONTWAIT)[0])
             if port.keyed is not None:
                 self._pass_on(port, port.keyed, event, number)
-            port.origins.close(number)
+            if event == zmq.EVENT_ACCEPTED:
+                port.origins.open(number)
             if event != zmq.EVENT_ACCEPTED:
+                port.origins.close(number)
                 connections.discard(number)
                 port.excess.discard(number)
             elif not connections.add(number, now):
@@ -276,7 +278,7 @@ class ConnectionLimit:
             if port.name != PEER_PORT:  # a peer has to try again: its key may be known a moment later
                 self._reply(question, _REFUSED, b"")
         elif port.connections.let_in(time.monotonic()):
-            self._reply(question, _WELCOME, user_id.encode())
+            self._reply(question, _WELCOME, (user_id or port.origins.admit()).encode())
         else:
             counters.report("connection_refused", f"port={port.name} most={self._limits.client_connections}")
 

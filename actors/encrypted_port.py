@@ -1,7 +1,8 @@
 """A port with keys: encrypts its connections, and tells who sent each frame. Knows zmq, not messages.
 
 The owner of a client port knows a connection by its handle and its routing id. An answer goes only to a
-connection that is still open, and not to another one that took over the routing id.
+connection that is still open. A client that has chosen its routing id is refused, because another user could
+take that id over.
 
 Subscriptions are judged one by one (XPUB_MANUAL). libzmq applies a judgement to the connection whose
 subscription was read last. A frame that is no subscription confuses it: from then on it is one connection
@@ -21,13 +22,18 @@ from actors.authenticated_connections import BARRED_SECONDS, HANDLE_BYTES, Keyed
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import KeyPair
 from actors.drop_counters import Counters
+from actors.envelopes import ENVELOPE_MARK, split_envelope
 from actors.origins import address_at
 from actors.port import Frames, Port
 from actors.publisher import Publisher
-from actors.sockets import DONTWAIT, EVENTS, POLLIN, Socket
+from actors.sockets import Socket
 from actors.transport import ONE_LEFT, PEER_PORT, TransportLimits, is_subscription
 
 _GENERATED = b"\0"  # the first byte of a routing id that no client chose
+# libzmq never frees what a connection sends whose routing id is taken, unless it may take the id over. But
+# then a user who guesses a generated id of 32 bits gets the answers of another. So ids are handed over only
+# once a client has chosen one, and only for so many connections.
+_MAX_HANDOVERS = 4096
 
 
 class KeyedPort(Port):
@@ -45,11 +51,14 @@ class KeyedPort(Port):
         """The port closes the listener, from which libzmq accepts its connections."""
         super().__init__(name, socket, limit, unsure)
         self.connections = connections
-        self._names_subscribers = False  # see ZeroMqTransport.track_origins()
+        self.refusal = b""  # for a client that has chosen its routing id; empty: it gets no answer
+        self._hands_over_until = 0  # the number of a connection; 0: no client has chosen an id
         self._listener = listener
         self._is_ahead = False  # libzmq would apply a judgement to a wrong connection
         if socket.type == zmq.XPUB:
             socket.set(zmq.XPUB_MANUAL, 1)
+        elif name != PEER_PORT:
+            socket.set(zmq.ROUTER_HANDOVER, 0)
         self._listen_with(connections.guard.pair)
 
     def _listen_with(self, pair: KeyPair) -> None:
@@ -75,9 +84,6 @@ class KeyedPort(Port):
         super().close()
         self._listener.close()
 
-    def track_origins(self) -> None:
-        self._names_subscribers = True
-
     def is_open(self, connection: bytes) -> bool:
         return connection[:HANDLE_BYTES] in self.connections.handles
 
@@ -89,39 +95,42 @@ class KeyedPort(Port):
         if connection[:HANDLE_BYTES] not in self.connections.handles:
             counters["client_unreachable"] += 1
             return False
-        return Port.send_frame(self, connection[HANDLE_BYTES:], payload, counters)
+        if not connection.endswith(ENVELOPE_MARK):
+            return self._send_to(connection[HANDLE_BYTES:], (), payload, counters)
+        return self._send_to(*split_envelope(connection[HANDLE_BYTES:]), payload, counters)
 
     def receive(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
-        """Names each client by its handle. Frames of peers and subscribers are not those of clients."""
-        if self.name == PEER_PORT or self.publisher is not None:
-            return Port.receive(self, limits, counters)
-        taken: Frames = []
-        taken_bytes = 0
-        receive, known = self.socket.recv, self.connections.by_user_id
-        for number in range(limits.drain_frames):
-            try:
-                routing_id = receive(DONTWAIT)
-            except zmq.Again:
-                return taken, False
-            frame = receive(DONTWAIT, copy=False)
-            if frame.more:
-                sockets.skip_parts(self.socket, True)
-                counters.report("client_wrong_parts", f"port={self.name}")
-                continue
-            connection = known.get(frame.get("User-Id")) or self._meet(frame)
-            if connection is None:
-                counters["client_cut"] += 1  # its frames were on their way
-            elif routing_id[:1] != _GENERATED:
-                detail = f"port={self.name} routing_id={routing_id!r} remedy='let ZeroMQ choose it'"
-                counters.report("client_chose_routing_id", detail)
-            else:
-                taken.append((connection.handle + routing_id, frame.bytes))
-                taken_bytes += len(frame)
-                if taken_bytes >= limits.drain_bytes:
-                    break
-                if number < 2 and not int(self.socket.get(EVENTS)) & POLLIN:
-                    return taken, False  # as for a port without keys
-        return taken, True
+        if 0 < self._hands_over_until < self.connections.next_number:
+            self._hands_over_until = -1
+            self.socket.set(zmq.ROUTER_HANDOVER, 0)
+        return Port.receive(self, limits, counters)
+
+    def _take_request(self, routing_id: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
+        """Names each client by its handle."""
+        connection = self.connections.by_user_id.get(part.get("User-Id")) or self._meet(part)
+        if connection is None:
+            counters["client_cut"] += 1  # its frames were on their way
+            return len(part) + sockets.skip_parts(self.socket, part.more)
+        if routing_id[:1] != _GENERATED or len(routing_id) >= len(ENVELOPE_MARK):
+            return self._refuse_chosen(connection, routing_id, part, counters)
+        if part.more:
+            return self._take_enveloped(connection.handle + routing_id, part, taken, counters)
+        taken.append((connection.handle + routing_id, payload := part.bytes))
+        return len(payload)
+
+    def _refuse_chosen(
+        self, connection: KeyedConnection, routing_id: bytes, part: zmq.Frame, counters: Counters
+    ) -> int:
+        detail = f"port={self.name} routing_id={routing_id!r} remedy='let ZeroMQ choose it'"
+        counters.report("client_chose_routing_id", detail)
+        if not self._hands_over_until:
+            self._hands_over_until = self.connections.next_number + _MAX_HANDOVERS
+            self.socket.set(zmq.ROUTER_HANDOVER, 1)
+        refused: Frames = []
+        size_bytes = self._take_enveloped(b"", part, refused, counters)
+        if refused and self.refusal and connection.handle in self.connections.handles:
+            self._send_to(routing_id, split_envelope(refused[0][0])[1], self.refusal, counters)
+        return size_bytes
 
     def _receive_subscriptions(
         self, publisher: Publisher, limits: TransportLimits, counters: Counters
@@ -139,7 +148,6 @@ class KeyedPort(Port):
                 return taken, False
             payload, connection = frame.bytes, self._subscriber(frame)
             if frame.more or not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
-                sockets.skip_parts(self.socket, frame.more)
                 detail = f"port={self.name} bytes={len(payload)}"
                 counters.report("publisher_bad_subscription", detail)
                 self._is_ahead = True

@@ -5,17 +5,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from functools import cached_property
+
 import zmq
 
 from actors import sockets
 from actors.connection_admission import ConnectionLimit
 from actors.drop_counters import Counters
+from actors.envelopes import MAX_ENVELOPE_PARTS, MAX_PART_BYTES, split_envelope, with_envelope
 from actors.origins import Origins, address_at
 from actors.publisher import Publisher
 from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, Socket
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 
 Frames = list[tuple[bytes, bytes]]
+_ENVELOPE_REMEDY = f"send at most {MAX_ENVELOPE_PARTS} parts of {MAX_PART_BYTES} bytes before the request"
 
 
 class Port:
@@ -29,41 +34,59 @@ class Port:
         self.send = sockets.quick_send(socket)
         self.endpoint = ""  # known once the socket is bound
         self.publisher: Publisher | None = None  # None: this is no port for subscribers
+        self.is_for_clients = False  # otherwise its frames have no envelopes, and get no answers
         # Frames have one more part, between the name of the connection and the payload: it names the sender.
         self.has_head = name == PEER_PORT
         self.wrong_parts = "peer_wrong_parts" if name == PEER_PORT else "client_wrong_parts"  # a counter
-        self._origins: Origins | None = None  # None: they are not tracked
+        self._names_subscribers = False  # see ZeroMqTransport.track_origins()
+
+    @cached_property
+    def _origins(self) -> Origins:
+        return self.limit.origins(self.name)
 
     def connection_count(self) -> int:
         return self.limit.connections(self.name)
 
     def track_origins(self) -> None:
-        self._origins = self.limit.origins(self.name)
+        self._names_subscribers = True
 
     def is_open(self, connection: bytes) -> bool:
-        return connection in self.limit.origins(self.name).descriptors
+        return split_envelope(connection)[0] in self._origins.by_name
 
     def address_of(self, connection: bytes) -> str:
-        descriptor = self.limit.origins(self.name).descriptors.get(connection)
-        return "" if descriptor is None else address_at(descriptor)
+        origin = self._origins.by_name.get(split_envelope(connection)[0])
+        return "" if origin is None else address_at(origin.descriptor)
 
     def send_frame(self, connection: bytes, payload: bytes, counters: Counters) -> bool:
+        if (origin := self._origins.by_name.get(connection)) is not None:
+            return self._send_to(origin.routing_id, (), payload, counters)
+        connection, envelope = split_envelope(connection)
+        if (origin := self._origins.by_name.get(connection)) is not None:
+            return self._send_to(origin.routing_id, envelope, payload, counters)
+        counters["client_unreachable"] += 1  # no line in the log: clients may leave at any time
+        return False
+
+    def _send_to(
+        self, routing_id: bytes, envelope: Sequence[bytes], payload: bytes, counters: Counters
+    ) -> bool:
         self.unsure.add(self.name)
         try:
-            self.send(connection, SENDMORE)
-            self.send(payload, DONTWAIT)
+            self.send(routing_id, SENDMORE)  # only the first part can find a queue full
         except zmq.Again:
             counters.report("client_full", f"port={self.name}")
             return False
         except zmq.ZMQError as error:
             if error.errno != zmq.EHOSTUNREACH:
                 raise
-            counters["client_unreachable"] += 1  # no line in the log: clients may leave at any time
+            counters["client_unreachable"] += 1
             return False
+        for part in envelope:
+            self.send(part, SENDMORE)
+        self.send(payload, DONTWAIT)
         return True
 
     def receive(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
-        """Returns the last two parts of each frame, and whether there may be more frames.
+        """Returns the sender and the payload of each frame, and whether there may be more frames.
 
         Frames with a wrong number of parts are counted and dropped. A receive that finds nothing raises an
         exception, which takes as long as receiving three frames.
@@ -72,46 +95,70 @@ class Port:
             return self._receive_subscriptions(self.publisher, limits, counters)
         taken: Frames = []
         taken_bytes = 0
-        receive, has_head, origins = self.socket.recv, self.has_head, self._origins
+        receive = self.socket.recv
+        take = self._take_request if self.is_for_clients else self._take_message
         for number in range(limits.drain_frames):
             try:
-                before = receive(DONTWAIT)
+                first = receive(DONTWAIT)
             except zmq.Again:
                 return taken, False
-            last = receive(DONTWAIT, copy=False)
-            if has_head and last.more:
-                before = last.bytes
-                last = receive(DONTWAIT, copy=False)
-                has_all_parts = not last.more
-            else:
-                has_all_parts = not (has_head or last.more)
-            if has_all_parts:
-                taken.append((before, last.bytes))
-                if origins is not None and before not in origins.descriptors:
-                    origins.meet(before, last)
-            else:
-                sockets.skip_parts(self.socket, last.more)
-                counters.report(self.wrong_parts, f"port={self.name}")
+            taken_bytes += take(first, receive(DONTWAIT, copy=False), taken, counters)
             if number < 2 and not int(self.socket.get(EVENTS)) & POLLIN:
                 return taken, False  # mostly there are one or two frames, and asking costs less than raising
-            taken_bytes += len(before) + len(last)
             if taken_bytes >= limits.drain_bytes:
                 break
         return taken, True
 
+    def _take_message(self, first: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
+        """Takes the last two parts of a frame from another node or process. Returns their bytes."""
+        has_head = self.has_head and part.more
+        if has_head:
+            first, part = part.bytes, self.socket.recv(DONTWAIT, copy=False)
+        size_bytes = len(first) + len(part)
+        if part.more or has_head != self.has_head:
+            counters.report(self.wrong_parts, f"port={self.name}")
+            return size_bytes + sockets.skip_parts(self.socket, part.more)
+        taken.append((first, part.bytes))
+        return size_bytes
+
+    def _take_request(self, routing_id: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
+        """Takes the frame of a client. Returns its bytes."""
+        origin = self._origins.generated.get(routing_id)
+        if origin is None:
+            origin, has_displaced = self._origins.meet(routing_id, part)
+            if has_displaced:
+                detail = f"port={self.name} routing_id={routing_id!r} remedy='let ZeroMQ choose it'"
+                counters.report("client_displaced", detail)
+        if part.more:
+            return self._take_enveloped(origin.name, part, taken, counters)
+        taken.append((origin.name, payload := part.bytes))
+        return len(payload)
+
+    def _take_enveloped(self, connection: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
+        envelope: list[bytes] = []
+        while part.more and len(envelope) < MAX_ENVELOPE_PARTS and len(part) <= MAX_PART_BYTES:
+            envelope.append(part.bytes)
+            part = self.socket.recv(DONTWAIT, copy=False)
+        size_bytes = sum(map(len, envelope)) + len(envelope) * sockets.PART_BYTES + len(part)
+        if part.more:
+            counters.report(self.wrong_parts, f"port={self.name} remedy={_ENVELOPE_REMEDY!r}")
+            return size_bytes + sockets.skip_parts(self.socket, True)
+        taken.append((with_envelope(connection, envelope), part.bytes))
+        return size_bytes
+
     def _receive_subscriptions(
         self, publisher: Publisher, limits: TransportLimits, counters: Counters
     ) -> tuple[Frames, bool]:
+        """Judges each part alone, as libzmq does: it may have swallowed the other parts of a message."""
         taken: Frames = []
         for _ in range(limits.drain_frames):
             if (frame := publisher.receive()) is None:
                 return taken, False
             payload = frame.bytes
-            if frame.more or not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
-                sockets.skip_parts(self.socket, frame.more)
+            if not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
                 counters.report("publisher_bad_subscription", f"port={self.name} bytes={len(payload)}")
             else:
-                taken.append((b"" if self._origins is None else self._origins.name_of(frame), payload))
+                taken.append((self._origins.name_of(frame) if self._names_subscribers else b"", payload))
         return taken, True
 
     def close(self) -> None:

@@ -43,6 +43,7 @@ EVENTS = int(zmq.EVENTS)
 POLLIN = int(zmq.POLLIN)
 DONTWAIT = int(zmq.DONTWAIT)
 SENDMORE = int(zmq.DONTWAIT | zmq.SNDMORE)
+PART_BYTES = 9  # what a part takes on the wire beside its content, at most
 
 _TCP_INFO = struct.Struct("=128xQ")  # up to tcpi_bytes_received, in Linux's struct tcp_info
 _TCP = re.compile(r"tcp://(?P<host>[^;/]+):(?P<port>[0-9]+)")
@@ -73,10 +74,11 @@ def peer_listener(context: zmq.Context[Socket], limits: TransportLimits) -> Sock
     """Makes the ROUTER that receives from all other nodes.
 
     libzmq makes up a routing id for each connection. If a node had a fixed one, its frames would be lost when
-    it reconnects while its old connection is half open (libzmq #4503). If it could take an id over, so could
-    a stranger. The header of each frame names the sender instead.
+    it reconnects while its old connection is half open (libzmq #4503). The header of each frame names the
+    sender instead.
     """
     socket = context.socket(zmq.ROUTER)
+    socket.set(zmq.ROUTER_HANDOVER, 1)  # for strangers that choose an id: see client_listener()
     _set_common(
         socket,
         thread=NODES_THREAD,
@@ -125,6 +127,9 @@ def client_listener(context: zmq.Context[Socket], limits: TransportLimits) -> So
         largest_bytes=limits.client_frame_bytes,
         handshake_seconds=limits.client_handshake_seconds,
     )
+    # The newer of two connections with one routing id gets it. Otherwise libzmq would neither read nor ever
+    # free what the newer one sends.
+    socket.set(zmq.ROUTER_HANDOVER, 1)
     # Replies from before a clean stop should still reach their clients.
     socket.set(zmq.LINGER, 500)
     # This frees the queue and the place of a client that vanished. A client whose process is stopped keeps
@@ -276,10 +281,13 @@ def quick_send(socket: Socket) -> Send:
     return super(zmq.Socket, socket).send
 
 
-def skip_parts(socket: Socket, more: bool) -> None:
-    """Drop the rest of a frame. All of its parts have arrived, because libzmq delivers whole frames."""
+def skip_parts(socket: Socket, more: bool) -> int:
+    """Drops the rest of a frame, and returns its bytes. A ROUTER delivers only whole frames."""
+    size_bytes = 0
     while more:
-        more = socket.recv(zmq.DONTWAIT, copy=False).more
+        part = socket.recv(DONTWAIT, copy=False)
+        size_bytes, more = size_bytes + len(part) + PART_BYTES, part.more
+    return size_bytes
 
 
 def cut(number: int) -> None:

@@ -143,6 +143,7 @@ class ZeroMqTransport:
                     socket.set(zmq.USE_FD, listener.detach())  # libzmq closes it
                 if name != PEER_PORT:
                     self._connection_limit.apply_to(socket, name)
+            port.is_for_clients = name != PEER_PORT
             port.endpoint = sockets.bind(socket, endpoint)
         except BaseException:
             socket.close()
@@ -265,12 +266,17 @@ class ZeroMqTransport:
         return self._ports[port].connection_count()
 
     def track_origins(self, port: str) -> None:
-        """Makes is_open() and address_of() work for this open port of clients or subscribers.
+        """Makes is_open() and address_of() work for this open publisher, as they do for a client port.
 
-        A publisher then gives each subscription frame with the name of its connection, if that is known. With
+        It then gives each subscription frame with the name of its connection, if that is known. With
         keys, it also gives ONE_LEFT and the topic when a subscriber leaves while others stay.
         """
         self._ports[port].track_origins()
+
+    def refuse_routing_ids_with(self, port: str, payload: bytes) -> None:
+        """With a guard, a client that has chosen its routing id is not heard. It then gets this answer."""
+        if port in self._keyed:
+            self._keyed[port].refusal = payload
 
     def is_open(self, port: str, connection: bytes) -> bool:
         return self._ports[port].is_open(connection)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import count
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from actors.envelopes import split_envelope
 from kvstore.protocol.clients import ClientLoad, Program
 from kvstore.protocol.limits import NO_USER, Bound
 from kvstore.protocol_codes import TAG_BYTES, USER_TAG
@@ -155,7 +156,10 @@ class Callers:
         return self._users.get(number) or self._users.setdefault(number, Tenant(number, name))
 
     def meet(self, connection: bytes) -> Caller:
-        """Returns the caller of a new connection."""
+        """Returns the caller of a new connection, or of a name with an envelope."""
+        connection, _ = split_envelope(connection)
+        if (caller := self.get(connection)) is not None:
+            return caller
         address = self._address_of(connection)
         tenant = Tenant(next(self._numbers), title_of(Program(), address))
         caller = self._callers[connection] = Caller(tenant, connection, address)

@@ -22,6 +22,7 @@ from itertools import groupby
 from typing import Any
 
 from actors import Actor, Address
+from actors.envelopes import has_envelope
 from kvstore import protocol
 from kvstore.gateway.admission.intake import Intake
 from kvstore.gateway.admission.lease_renewals import is_renewal
@@ -35,7 +36,7 @@ from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.gateway.cluster.peers import Announce, Peers
 from kvstore.gateway.connections import Connections, Forwarded, OpenChannels, Returned
 from kvstore.gateway.metrics import RequestMeter, total
-from kvstore.gateway.overview import Overview, Sources
+from kvstore.gateway.overview import DONE, Overview, Sources
 from kvstore.gateway.pending_requests import (
     HANDOVER_TICKET,
     PendingFrame,
@@ -49,6 +50,7 @@ from kvstore.gateway.refusals import (
     NO_TURN,
     NO_USERS,
     READ_TIMED_OUT,
+    SEVERAL_IN_ENVELOPE,
     WRITE_AT_STOP,
     WRITE_TIMED_OUT,
     CatchingUp,
@@ -281,6 +283,7 @@ class GatewayActor(Actor):
         self._space_alarm.sweep(self.membership.configuration.members, now)
         self.gossip.tend(now)
         self._relay.tend()
+        self._replies.unread.forget_ended(now)
         self._connections.keep_relays(self.gossip.other_members() - self._peers.silent(now).keys())
 
     def _schedule(self, now: float) -> None:
@@ -304,7 +307,11 @@ class GatewayActor(Actor):
                 self._take_unknown(connection, payload, error.reason)
                 continue
             kind, first, timeout_ms, bodies, confirmed_below = request
-            caller = caller_of(connection) or self._callers.meet(connection)
+            if (caller := caller_of(connection)) is None:  # it is new, or the frame has an envelope
+                caller = self._callers.meet(connection)
+                if len(bodies) > 1 and has_envelope(connection):  # they might get several replies
+                    self._replies.send_refusal(connection, first, len(bodies), SEVERAL_IN_ENVELOPE, kind)
+                    continue
             if confirmed_below:
                 self._replies.unread.confirm(connection, confirmed_below, now)
             count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
@@ -338,9 +345,8 @@ class GatewayActor(Actor):
 
     def _take_unknown(self, connection: bytes, payload: bytes, reason: str) -> None:
         """Takes a frame that is no request. Channels are looked for here, at no cost to requests."""
-        if payload.startswith(CHANNEL_BYTE) and not self._connections.is_relayed(
-            connection
-        ):  # one hop at most
+        is_direct = not (self._connections.is_relayed(connection) or has_envelope(connection))
+        if payload.startswith(CHANNEL_BYTE) and is_direct:  # one hop at most, and many replies
             try:
                 self._relay.take(connection, payload)
                 return
@@ -361,6 +367,8 @@ class GatewayActor(Actor):
                 self._status_requests.take([frame])
         elif frame.kind == CLIENTS:
             result = self._overview.answer(self.node, frame.caller, bodies[0], now)
+            if result is None and has_envelope(frame.connection):
+                result = DONE  # a REQ socket cannot go on without a reply
             if result is not None:
                 self._on_applied(Applied([(self._pending.add(frame), 0, 1, result)]))
         elif frame.kind == protocol.ADMIN:

@@ -42,6 +42,7 @@ _USER_SERIES: Final = (
     *("user_requests_total", "user_received_bytes_total", "user_sent_bytes_total"),
     *("user_refused_total", "user_watches"),
 )
+DONE: Final[bytes] = msgpack.packb((OK,))
 _FIGURES: Final = 8  # of a row: connections, five counts, waiting requests and watches
 
 

@@ -94,9 +94,9 @@ class Replies:
             self._counters["refused_overloaded"] += count
             self.send_refusal(frame.connection, first, count, NO_MEMORY, frame.kind)
             return False
-        if unread.admit(frame.caller, first + count - 1, size_bytes, now):
+        if unread.admit(frame.caller, first + count - 1, size_bytes, now, frame.connection):
             return True
-        if not unread.is_behind(frame.connection, size_bytes):
+        if not unread.is_behind(frame.caller.connection, size_bytes):
             bound = self._overview.reached("unread_bytes", unread.total_bytes, unread.max_total_bytes, now)
             text = limit_cause(bound).text
         self._counters["refused_unconfirmed"] += count

@@ -7,14 +7,18 @@ because the bound on frames is enough for them.
 
 A client confirms its last answer only with its next request, which may never come. So when room is short, the
 replies of a connection that has ended or has long been silent count as read.
+
+Each envelope on a connection has request ids of its own, and so confirms only its own replies. Nobody tells
+when a client behind a proxy has gone, so the replies to a silent envelope count as read, too.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable
 from typing import Final
 
+from actors.envelopes import split_envelope
 from actors.reserve import has_room
 from kvstore.gateway.callers import Caller
 
@@ -25,7 +29,7 @@ SILENT_SECONDS: Final = 10.0
 
 
 class _Unread:
-    """The replies to one connection."""
+    """The replies to one connection, or to one envelope on it."""
 
     __slots__ = ("heard_at", "replies", "size_bytes")
 
@@ -49,18 +53,27 @@ class UnreadReplies:
         self._max_connection_bytes = max_connection_bytes
         self.max_total_bytes = max_total_bytes
         self._unread: OrderedDict[bytes, _Unread] = OrderedDict()  # the longest silent connection first
+        self._bytes_of: Counter[bytes] = Counter()  # by connection, envelopes included
         self._searched_at = float("-inf")  # for connections that have ended
         self.total_bytes = 0  # the sum over _unread
 
     def is_behind(self, connection: bytes, size_bytes: int) -> bool:
         """Tells whether this connection has to confirm first. Its only reply may have any size."""
-        unread = self._unread.get(connection)
-        return unread is not None and unread.size_bytes + size_bytes > self._max_connection_bytes
+        own_bytes = self._bytes_of[connection]
+        return own_bytes > 0 and own_bytes + size_bytes > self._max_connection_bytes
 
-    def admit(self, caller: Caller, last_request_id: int, size_bytes: int, now: float) -> bool:
-        """Returns whether this reply may be sent, and counts it until it is confirmed."""
+    def admit(
+        self, caller: Caller, last_request_id: int, size_bytes: int, now: float, name: bytes = b""
+    ) -> bool:
+        """Returns whether this reply may be sent, and counts it until it is confirmed.
+
+        `name` is that of the connection with the request's envelope.
+        """
+        name = name or caller.connection
         if size_bytes < LARGE_REPLY_BYTES:
             return True
+        if name != caller.connection and self.is_behind(caller.connection, size_bytes):
+            self._forget_silent(now)
         if self.is_behind(caller.connection, size_bytes):
             return False
         if self.total_bytes + size_bytes > self.max_total_bytes:
@@ -68,9 +81,8 @@ class UnreadReplies:
             own_bytes, total_bytes = caller.tenant.unread_bytes + size_bytes, self.total_bytes + size_bytes
             if self.total_bytes and not has_room(own_bytes, total_bytes, self.max_total_bytes):
                 return False
-        unread = self._unread.get(caller.connection) or self._unread.setdefault(
-            caller.connection, _Unread(now)
-        )
+        unread = self._unread.get(name) or self._unread.setdefault(name, _Unread(now))
+        self._bytes_of[caller.connection] += size_bytes
         unread.replies.append((last_request_id, size_bytes, caller))
         unread.size_bytes += size_bytes
         caller.tenant.unread_bytes += size_bytes
@@ -89,13 +101,20 @@ class UnreadReplies:
             unread.size_bytes -= size_bytes
             caller.tenant.unread_bytes -= size_bytes
             self.total_bytes -= size_bytes
+            self._bytes_of[caller.connection] -= size_bytes
+            if not self._bytes_of[caller.connection]:
+                del self._bytes_of[caller.connection]
         if not unread.replies:
             del self._unread[connection]
+
+    def forget_ended(self, now: float) -> None:
+        for name in [name for name in self._unread if not self._is_open(split_envelope(name)[0])]:
+            self.confirm(name, float("inf"), now)
 
     def _forget_silent(self, now: float) -> None:
         if now - self._searched_at < 0.1:
             return  # thousands of replies may be refused in a turn
         self._searched_at = now
         for connection, unread in list(self._unread.items()):
-            if now - unread.heard_at >= SILENT_SECONDS or not self._is_open(connection):
+            if now - unread.heard_at >= SILENT_SECONDS or not self._is_open(split_envelope(connection)[0]):
                 self.confirm(connection, float("inf"), now)

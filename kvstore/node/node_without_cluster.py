@@ -17,6 +17,7 @@ from actors import Actor, Address, Codec, System, SystemClock, Transport, Transp
 from kvstore import protocol
 from kvstore.gateway.cluster.peers import Announce, MemberNews
 from kvstore.gateway.metrics import series_of_status
+from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.key_file_watch import join_guard
@@ -176,6 +177,8 @@ def build_waiting_system(
     system.add(actor)
     system.open_peer_port(settings.peer)
     system.open_client_port(actor, CLIENT_PORT, settings.client)
+    if isinstance(transport, ZeroMqTransport):
+        transport.refuse_routing_ids_with(CLIENT_PORT, CHOSEN_ROUTING_ID)
     return system, actor
 
 

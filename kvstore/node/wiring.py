@@ -32,6 +32,7 @@ from kvstore.gateway.connections import CLIENT_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.overview import ConnectionCounts, MemoryUse, Sources
+from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
 from kvstore.node.certificate_watch import CertificateWatch, tls_files
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.config.settings import NodeSettings
@@ -157,6 +158,7 @@ def _open_ports(
     if isinstance(transport, ZeroMqTransport):
         for port in system.ports:
             transport.track_origins(port)
+        transport.refuse_routing_ids_with(CLIENT_PORT, CHOSEN_ROUTING_ID)
 
 
 def _make_sources(applier: StoreApplier, transport: Transport, gauge: MemoryGauge | None) -> Sources:

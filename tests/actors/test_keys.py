@@ -145,10 +145,25 @@ def test_no_answer_reaches_whoever_took_over_a_routing_id(world, service):
     assert thief.recv() == b"hello"
 
 
-def test_a_client_that_chose_its_routing_id_is_not_heard(world, service):
-    world.connect(zmq.DEALER, service.client, world.new_user(7), routing_id=b"mine").send(b"one")
-    pump([service.system], lambda: service.counters["client_chose_routing_id"])
+def test_a_client_that_chose_its_routing_id_is_refused_and_so_is_its_twin(world, service):
+    service.transport.refuse_routing_ids_with("client", b"no")
+    clients = []
+    for count, kind in enumerate((zmq.DEALER, zmq.REQ), 1):
+        clients.append(world.connect(kind, service.client, world.new_user(count), routing_id=b"mine"))
+        clients[-1].send(b"one")
+        pump([service.system], lambda count=count: service.counters["client_chose_routing_id"] == count)
+        assert clients[-1].recv() == b"no"
     assert service.actor.frames() == []
+
+
+def test_a_req_socket_is_answered(world, service):
+    client = world.connect(zmq.REQ, service.client, world.new_user(7))
+    client.send(b"ask")
+    pump([service.system], service.actor.frames)
+    [(name, payload)] = service.actor.frames()
+    assert (number_of(name), payload) == (7, b"ask")
+    assert service.actor.send_frame("client", name, b"answer")
+    assert client.recv() == b"answer"
 
 
 def test_a_subscriber_gets_only_topics_that_it_was_granted(world, service):

@@ -59,8 +59,8 @@ def test_replies_to_a_client_that_does_not_read_are_bounded(sockets: SocketWorld
     service.system.close()
 
 
-@pytest.mark.parametrize("parts", [[b"", b"body"], [b"a", b"b", b"c"], [b""] * 200])
-def test_a_request_of_several_parts_is_dropped_and_counted(sockets: SocketWorld, parts: list[bytes]) -> None:
+@pytest.mark.parametrize("parts", [[bytes(256), b"body"], [b""] * 18, [b""] * 200])
+def test_too_large_an_envelope_is_dropped_and_counted(sockets: SocketWorld, parts: list[bytes]) -> None:
     service = Service(sockets)
     client = sockets.client(service.client_endpoint)
     client.send_parts(parts)
@@ -68,6 +68,52 @@ def test_a_request_of_several_parts_is_dropped_and_counted(sockets: SocketWorld,
     service.await_frames(1)
     assert service.actor.payloads() == [b"whole"]
     assert service.system.counters["client_wrong_parts"] == 1
+    service.system.close()
+
+
+@pytest.mark.parametrize("envelope", [[b""], [b"a", b""], [b"a"], [bytes(255)] * 16])
+def test_an_envelope_is_sent_back(sockets: SocketWorld, envelope: list[bytes]) -> None:
+    service = Service(sockets)
+    client = sockets.client(service.client_endpoint)
+    client.send_parts([*envelope, b"ask"])
+    service.await_frames(1)
+    [(name, payload)] = service.actor.frames()
+    assert payload == b"ask"
+    assert service.actor.send_frame("client", name, b"answer")
+    assert client.socket.poll(DEADLINE_SECONDS * 1000)
+    assert client.socket.recv_multipart() == [*envelope, b"answer"]
+    service.system.close()
+
+
+@pytest.mark.parametrize("has_left", [True, False])
+def test_no_answer_goes_to_a_later_connection_with_the_routing_id(sockets: SocketWorld, has_left) -> None:
+    service = Service(sockets)
+    with zmq.Context() as context, context.socket(zmq.DEALER) as first, context.socket(zmq.DEALER) as second:
+        for count, client in enumerate((first, second), 1):
+            client.linger, client.routing_id, client.rcvtimeo = 0, b"worker", int(DEADLINE_SECONDS * 1000)
+            client.connect(service.client_endpoint)
+            client.send(b"ask")
+            service.await_frames(count)
+            if has_left:
+                first.close()
+        (former, _), (later, _) = service.actor.frames()
+        assert not service.actor.send_frame("client", former, b"for the first")
+        assert service.actor.send_frame("client", later, b"for the second")
+        assert second.recv() == b"for the second"
+    service.system.close()
+
+
+def test_each_part_at_a_publisher_is_judged_alone(sockets: SocketWorld) -> None:
+    """libzmq swallows the second part of the second message, since the topic has another subscriber."""
+    service = Service(sockets)
+    sockets.subscriber(service.watch_endpoint).subscribe(b"topic")
+    pump([service.system], service.subscriptions)
+    with zmq.Context() as context, context.socket(zmq.XSUB) as odd:
+        odd.linger = 0
+        odd.connect(service.watch_endpoint)
+        odd.send_multipart([b"", b"\x01topic"])
+        odd.send_multipart([b"", b"\x00topic"])
+        pump([service.system], lambda: service.system.counters["publisher_bad_subscription"] == 2)
     service.system.close()
 
 
