@@ -90,9 +90,11 @@ campaign-schedules: $(VENV)/.test
 campaign-recipes: $(VENV)/.test
 	ASSENT_WORLD_SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) tests/kvstore/recipes/promises
 
-## Send garbage to every socket of a cluster under load, for a minute
+## [SECONDS=30] [FIRST=1] Send garbage to every socket of a cluster under load, for a minute; then
+## search for habits of well-formed ZeroMQ clients that do harm
 campaign-garbage: $(VENV)/.test
 	ASSENT_GARBAGE_SECONDS=60 $(BIN)/python -m pytest tests/cluster/test_garbage.py
+	$(BIN)/python -m tests.cluster.habit_search --seconds $(SECONDS) --first $(FIRST)
 
 ## [SECONDS=30] [FIRST=1] Send broken HTTP/2, protobuf and JSON to the etcd proxy, and read
 ## damaged files
