@@ -100,9 +100,7 @@ class System:
         self.publish = transport.publish
         self.give_way = transport.give_way
         self.stay_awake = transport.stay_awake
-        # Transports that were written for version 0.1 have no such method.
-        self._reconnect: Callable[[str], None] = getattr(transport, "reconnect", lambda node: None)
-        self._check_process: Callable[[], None] = getattr(transport, "check_process", lambda: None)
+        self._reconnect = _optional(transport, "reconnect")
         self.counters = Counters(clock)
         self.turn_seconds = Histogram()  # the work of each turn, without the wait before it
         # Frames to and from each present peer, without their headers.
@@ -306,7 +304,7 @@ class System:
         """Start the actors, unless they run already. From here on, this thread owns the system."""
         if self._owner is not None:
             return
-        self._check_process()
+        _optional(self._transport, "check_process")()
         self._owner = get_ident()
         for cell in self._cells:
             cell.actor.on_start()
@@ -591,6 +589,12 @@ class System:
         for cell in self._cells:
             cell.actor.on_stop()
             self.flush(cell.actor)
+
+
+def _optional(transport: Transport, method: str) -> Callable[..., None]:
+    """Returns a method that not every transport has, such as those that were written for version 0.1."""
+    found: Callable[..., None] = getattr(transport, method, lambda *arguments: None)
+    return found
 
 
 def _once(codec: Codec) -> tuple[Encode, Encode]:
