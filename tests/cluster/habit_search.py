@@ -149,7 +149,8 @@ def site_for(seed: int, program: Path = ROOT) -> Iterator[Site]:
         stack.enter_context(cluster)
         context = zmq.Context()
         stack.callback(context.destroy, 0)
-        yield Site(cluster, context)
+        site = Site(cluster, context)  # it keeps its sockets until the context closes them
+        yield site
 
 
 def main() -> int:

@@ -138,6 +138,7 @@ class Visitor:
     def __init__(self, habit: Habit, seed: int, keys: ClientKeys | None) -> None:
         self._habit, self._rng, self._keys = habit, random.Random(seed), keys
         self._open: dict[tuple[tuple[bytes, ...], int], tuple[str, int]] = {}  # by envelope and request id
+        self._sockets: list[Socket] = []  # kept until their context closes them
         self.checked = 0  # answers and events
 
     def visit(self, client: str, watch: str, slow_moment: Callable[[], None]) -> None:
@@ -152,9 +153,13 @@ class Visitor:
         finally:
             context.destroy(0)
 
+    def _socket(self, context: zmq.Context, kind: int, keys: ClientKeys | None, **options: object) -> Socket:
+        self._sockets.append(make_socket(context, kind, keys, **options))
+        return self._sockets[-1]
+
     def _outward(self, context: zmq.Context, kind: int) -> Socket:
         named = {"routing_id": self._habit.routing_id} if self._habit.routing_id else {}
-        return make_socket(context, kind, self._keys, **self._habit.options, **named)
+        return self._socket(context, kind, self._keys, **self._habit.options, **named)
 
     @contextmanager
     def _other_copy(
@@ -185,13 +190,14 @@ class Visitor:
         style = self._habit.style
         outward = self._outward(context, zmq.REQ if style == "REQ" else zmq.DEALER)
         cuts = outward.get_monitor_socket(zmq.EVENT_DISCONNECTED)
+        self._sockets.append(cuts)
         outward.connect(client)
         if not style.endswith("proxy"):
             yield outward, cuts
             return
-        front = make_socket(context, zmq.ROUTER, None, sndhwm=0)
+        front = self._socket(context, zmq.ROUTER, None, sndhwm=0)
         front.bind("inproc://proxy")
-        inner = make_socket(context, zmq.REQ if style.startswith("REQ") else zmq.DEALER, None, rcvhwm=0)
+        inner = self._socket(context, zmq.REQ if style.startswith("REQ") else zmq.DEALER, None, rcvhwm=0)
         inner.connect("inproc://proxy")
         has_left = threading.Event()
         proxy = threading.Thread(target=_forward, args=(front, outward, has_left))
@@ -243,7 +249,7 @@ class Visitor:
 
     def _subscribe(self, context: zmq.Context, watch: str) -> None:
         habit, rng = self._habit, self._rng
-        socket = make_socket(context, getattr(zmq, habit.style), self._keys, **habit.options)
+        socket = self._socket(context, getattr(zmq, habit.style), self._keys, **habit.options)
         socket.connect(watch)
         socket.poll(200)
         topics = [QUIET_TOPIC, b"/put/", b"/none/" + rng.randbytes(rng.choice([1, 4000]))]

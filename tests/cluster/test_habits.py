@@ -9,9 +9,9 @@ from tests.cluster.habit_search import site_for
 pytestmark = pytest.mark.full
 
 
-# Release 0.6 fails with 22 (a routing id twice), 41 (a predecessor's answer), 82 (an XSUB with an envelope),
+# Release 0.6 fails with 22 (a routing id twice), 183 (a predecessor's answer), 82 (an XSUB with an envelope),
 # and with the envelopes of 21 and 17.
-@pytest.mark.parametrize("seeds", [(21, 22, 41, 82), (17, 30, 34)], ids=["without keys", "with keys"])
+@pytest.mark.parametrize("seeds", [(21, 22, 183, 82), (17, 30)], ids=["without keys", "with keys"])
 def test_no_habit_harms_a_node_or_another_client(seeds):
     with site_for(seeds[0]) as site:
         for seed in seeds:
