@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster.habit_search import site_for
+from tests.cluster.habit_search import habits_of, has_keys, site_for
+from tests.cluster.habits import SUBSCRIBERS
 
 pytestmark = pytest.mark.full
 
@@ -16,4 +17,12 @@ def test_no_habit_harms_a_node_or_another_client(seeds):
     with site_for(seeds[0]) as site:
         for seed in seeds:
             site.run(seed)
-    assert site.checked > 100
+    # These habits wait for every answer. Events come on top, and an encrypted node may refuse a routing id.
+    patient = [
+        habit.requests
+        for seed in seeds
+        for habit in habits_of(seed)
+        if habit.leaves == "answered" and habit.style not in SUBSCRIBERS
+        if not (habit.routing_id and has_keys(seeds[0]))
+    ]
+    assert site.checked >= sum(patient) > 0
