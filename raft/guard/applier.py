@@ -76,7 +76,6 @@ class GuardedApplier(ReplicaApplier):
         self._stops: deque[Index] = deque()  # the COMPARE entries of the message that is being applied
         self._last_piece: tuple[Index, list[bytes | None]] = 0, []  # to name the command of an objection
         self._loaded_index: Index = 0  # of the snapshot at the start
-        self._has_changed = True  # since that snapshot
         self._snapshot_pace = SnapshotPace()
         self._owes_snapshot = False
         self._wish = SnapshotWish(False, False, 0)
@@ -87,7 +86,7 @@ class GuardedApplier(ReplicaApplier):
 
     def load(self, storage: Storage, recovered: Recovered) -> None:
         super().load(storage, recovered)
-        self._loaded_index, self._has_changed = self.applied_index, recovered.snapshot is None
+        self._loaded_index = self.applied_index
         self._journal.fit(self.applied_index, recovered.last_index)
         starts = storage.starts() if isinstance(storage, WriteAheadLog) else []
         self._point = StartingPoint(self._journal, starts, self.applied_index)
@@ -207,7 +206,6 @@ class GuardedApplier(ReplicaApplier):
             answers, marks = self._run_commands(first_index, bodies), self._guarded.marks
             self._snapshot_pace.replay_seconds += self.now() - began_at
             if any(answers):
-                self._has_changed = True
                 self._comparison.note_commands()
             if marks[-1] == SHORTAGE:
                 marks.pop()
@@ -289,6 +287,11 @@ class GuardedApplier(ReplicaApplier):
             self._is_serving = True
             if probation.is_heard:
                 self._clear(probation)
+        elif (
+            not self._is_in_touch
+            and self._journal.record.last_index <= self._loaded_index == self.applied_index
+        ):
+            self._is_serving = True  # it has all that it had, and no leader could give it more
 
     def _clear(self, probation: Probation) -> None:
         self._probation, self._last_piece, self._comparison.is_on = None, (0, []), True
@@ -421,7 +424,7 @@ class GuardedApplier(ReplicaApplier):
         self._in_order(message)
 
     def _note_restored(self, index: Index) -> None:
-        self._doubt, self._loaded_index, self._has_changed = None, index, False
+        self._doubt, self._loaded_index = None, index
         self._snapshot_pace.replay_seconds = 0.0
         if self._probation is not None:
             self._probation.fresh.put(index + 1, b"")
@@ -432,7 +435,10 @@ class GuardedApplier(ReplicaApplier):
         return not (self._queue.waiting or self._snapshots.restoring) or self._doubt is not None
 
     def last_state(self) -> tuple[Index, Iterator[bytes]] | None:
-        """Returns the snapshot for a stop, unless none is needed or allowed. Raises Unstorable."""
+        """Returns the snapshot for a stop, unless none is allowed. Raises Unstorable.
+
+        It is needed even if no command has run: this program may have added attributes to the last one.
+        """
         self._snapshots.stop_sending()
         self._comparison.scan, self._comparison.is_on = None, False
         try:
@@ -441,7 +447,8 @@ class GuardedApplier(ReplicaApplier):
                 self._apply(self._queue.waiting[0])  # type: ignore[arg-type]
         except StateDamaged:
             return None
-        if self._is_retired or not self._has_changed or not self.applied_index:
+        is_untouched = not self._may_store() and self.applied_index == self._loaded_index
+        if self._is_retired or is_untouched or not self.applied_index:
             return None
         if not self._may_store() or self._queue.done:
             raise Unstorable("the replica has not yet compared its outcomes with the known ones")

@@ -16,7 +16,7 @@ from raft.disk.wal import WriteAheadLog
 from raft.guard.messages import DropSkipped, SnapshotWish
 from raft.replication.introductions import IntroducingReplication
 from raft.replication.meetings import Home
-from raft.storage import DiskFull, Storage
+from raft.storage import DiskFull, MemoryStorage, Storage
 
 log = logging.getLogger("assent.guard")
 
@@ -129,9 +129,11 @@ class GuardedReplication(IntroducingReplication):
 
     def _leave_snapshot(self) -> None:
         core, storage = self._core, self._storage
-        if (state := self._last_state()) is None or state[0] <= core.snapshots.index:
+        if (state := self._last_state()) is None or state[0] < core.snapshots.index:
             return
         index, slices = state
+        if index == core.snapshots.index and not isinstance(storage, WriteAheadLog | MemoryStorage):
+            return  # a storage of the user's need not be able to replace a snapshot
         term = core.log.term_at(index)
         assert term is not None, f"a snapshot at {index} of a log from {core.log.first_index}"
         storage.begin_snapshot(index, term, core.configurations.at(index).encode())

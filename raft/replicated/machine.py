@@ -50,6 +50,7 @@ class ObjectMachine(Guarded):
         object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
         self._retired: frozenset[str] = frozenset()  # attributes that only another program's __init__ sets
         self._deleted: frozenset[str] = frozenset()  # such ones that a command has deleted
+        self._shared: set[str] = set()  # frozen types whose values a restore has parted
         self.steps = len(self.first) // STEP_BYTES
 
     @contextmanager
@@ -154,6 +155,7 @@ class ObjectMachine(Guarded):
             yield from (data, b"")
         self._refuse_itself(writer)
         spare = writer.spare()
+        spare.update(notes.SHARED + tag for tag in self._shared.union(own.tag for own in writer.repeated))
         for name, first in self._first_scans.items():
             if name in attributes and not writer.is_shared(attributes[name]):
                 for step in islice(self.values.scan([attributes[name]], name), 2 * len(first)):
@@ -197,7 +199,7 @@ class _Restorer:
         machine._deleted = frozenset(it for it in known if type(it) is str).difference(
             attributes, self._dropped
         )
-        machine._shares = self._reader.shares
+        machine._shares, machine._shared = self._reader.shares, self._reader.shared
         machine.steps = self._size_bytes // STEP_BYTES
         machine.tell_change()
 

@@ -18,6 +18,8 @@ from raft.replicated.own_types import TUPLE, Own
 NOTES_FORMAT: Final = 2
 # A whole stream with notes begins with its count as a signed number of 32 bits, which format 1 never has.
 NOTED: Final = b"\xd2"
+# Before the name of a frozen type, among a snapshot's spare places: one value of it has had several holders.
+SHARED: Final = "*"
 
 
 class Layout(NamedTuple):

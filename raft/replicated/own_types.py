@@ -35,6 +35,7 @@ class Own(Kind):
         self.aliases: list[str] = []  # its other names in this program
         self.names: list[str] = []  # of its fields
         self.constants: dict[str, Any] = {}  # the defaults that are the same whenever they are made
+        self.made_anew: frozenset[str] = frozenset()  # the fields with a default_factory
         self.bits: dict[str, int] = {}  # of a Flag, by name: a later program may number them anew
         if layout == MEMBER:
             self.make, self.parts = cls.__members__.__getitem__, self._member_name
@@ -47,6 +48,7 @@ class Own(Kind):
             self.constants = {name: each for name, each in defaults.items() if _is_hashable(each)}
         else:
             self.names, self.constants = [each.name for each in fields(cls)], _constants_of(cls)
+            self.made_anew = frozenset(it.name for it in fields(cls) if it.default_factory is not MISSING)
             if layout == FROZEN:
                 self.parts = self._pairs
             else:
@@ -203,6 +205,7 @@ class Types:
         self.by_name: dict[str, Own] = {}
         given = list(classes.items()) if isinstance(classes, Mapping) else []
         seen = [*((cls.__name__, cls) for cls in classes if not isinstance(cls, str)), *seen]
+        seen.sort(key=lambda each: each[0] != each[1].__name__)  # `import Status as Other` takes no name
         for name, cls in [*given, *((cls.__name__, cls) for _, cls in seen)]:
             if (
                 cls not in self.by_type

@@ -13,7 +13,7 @@ import msgpack
 
 from raft.core.errors import Outdated
 from raft.replicated.kinds import BUILT_IN, DEFINITION, REFERENCE, Kind
-from raft.replicated.notes import Layout, parsed
+from raft.replicated.notes import SHARED, Layout, parsed
 from raft.replicated.own_types import FLAGS, FROZEN, MEMBER, MUTABLE, TUPLE, Own, Types
 
 FILL_VALUES: Final = 1024  # an even number, so that no key is parted from its value
@@ -63,6 +63,8 @@ class Reader:
         self._held: set[int] = set()  # such definitions that have a holder
         self._doubt = ""  # a type for which format 1 may have had another layout than was guessed
         self.shares = False
+        self.shared: set[str] = set()  # as the notes say, once all is read
+        self._loosened: set[str] = set()  # frozen types that can change now, or have a new part that can
         self._stream = msgpack.Unpacker(
             list_hook=self._make, unicode_errors="surrogatepass", max_buffer_size=0, read_size=4096
         )
@@ -81,6 +83,10 @@ class Reader:
         spare = self._read_spare()
         if lost := self._dropped - spare:
             raise Outdated(f"the field {min(lost)}")
+        shared = {each.removeprefix(SHARED) for each in spare if each.startswith(SHARED)}
+        if loosened := shared & self._loosened:  # each holder would get a copy, but not at each replica
+            raise Outdated(f"the type {min(loosened)!r} as a frozen one, whose values are shared")
+        self.shared = {own.tag for tag in shared if (own := self._plans.get(tag, (None,))[0])}
         if self._late:
             self._fill_late()
         items: list[Any] = self._found[0]
@@ -222,11 +228,13 @@ class Reader:
         if layout < TUPLE:
             return _made(own, parts)
         if layout == FROZEN:
-            value = self._build(tag, parts[::2], parts[1::2])
+            value = self._build(tag, names := parts[::2], parts[1::2])
         else:
-            value = self._build(tag, stored.names if stored else own.names[: len(parts)], parts)
+            value = self._build(tag, names := stored.names if stored else own.names[: len(parts)], parts)
         if own.layout == MUTABLE:
             self._thawed[id(value)] = tag
+        if own.layout == MUTABLE or (own.made_anew and own.made_anew.difference(names)):
+            self._loosened.add(tag)
         self._inherit(value, parts)
         return value
 

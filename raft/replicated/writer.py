@@ -70,6 +70,8 @@ class Writer:
         self.found: list[Any] = [items]  # all that can change, by number
         self.met: dict[Own, dict[str, Any]] = {}  # with the fields that have had only their defaults so far
         self.open_records = 0  # frozen ones with a mutable part, which their hash may read
+        self.repeated: set[Own] = set()  # the frozen types of which one value may have several holders
+        self._records: set[int] = set()
         self.shares = not waste_bytes
         self._room_bytes, self._may_share = waste_bytes, may_share
         self._numbers: dict[int, int] = {}  # by identity, as all these tables
@@ -194,7 +196,12 @@ class Writer:
                 self._zone = zone, None if zone is None else self._wrap(zone, 1)
             self._cost += 2 * VALUE_COST_BYTES
             return [kind.tag, text, self._zone[1], fold]
+        if kind.nests and isinstance(kind, Own):
+            if id(value) in self._records:
+                self.repeated.add(kind)
+            self._records.add(id(value))
         if (heavy := self._heavy.get(id(value))) is not None:
+            self.repeated.update(each for each in self.met if each.nests)  # they may lie within it
             if not self.shares and not self._is_first(id(value)):
                 self._waste(heavy.cost)
             if id(value) in self._heavy:  # unless sharing has just begun

@@ -168,3 +168,29 @@ def test_a_replica_that_refuses_can_be_renewed_with_the_new_program(world):
     world.start("n3")
     world.finish(world.replicas["n1"].change(Verb.RENEW, "n3"))
     assert world.states() == [SOLD] * 3
+
+
+def test_a_clean_stop_stores_a_new_attribute_although_no_command_has_run(world):
+    def with_limit(limit):
+        return type("Limited", (Seats,), {"__init__": lambda self: vars(self).update(sold={}, limit=limit)})
+
+    sell(world)
+    world.run(1)
+    for name in NAMES:
+        world.restart(name, program=with_limit(10))
+        world.states()
+    world.restart(*NAMES, program=with_limit(20))
+    assert world.states() == [SOLD] * 3
+    assert [machine.state.limit for machine in world.machines.values()] == [10] * 3
+
+
+def test_a_local_query_needs_no_majority_although_a_peer_is_ahead(tmp_path):
+    with World(tmp_path, Seats, size=5) as world:
+        world.states()
+        world.stop("n1")
+        sell(world, "n2")
+        for name in ("n2", "n3", "n4", "n5"):
+            world.stop(name)
+        world.start("n2")
+        world.start("n1")
+        assert world.at("n1").state.local() == {}

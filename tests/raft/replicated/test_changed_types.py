@@ -213,3 +213,26 @@ class App(Base):
 """
     later = Program().restore(Program(source).put("1").snapshot())
     assert not hasattr(Program(source).restore(later.snapshot()).machine.state, "old")
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        "@dataclass\nclass Order: id: int",
+        "@dataclass(frozen=True)\nclass Order: id: int; notes: list = field(default_factory=list)",
+    ],
+)
+def test_a_frozen_value_with_two_holders_cannot_become_one_that_changes(later):
+    source = "@dataclass(frozen=True)\nclass Order: id: int"
+    assert Program(later).restore(Program(source).put("[Order(1), Order(1)]").snapshot()).items
+    for shared in ("[Order(1)] * 2", "[(Order(1), *range(99))] * 2"):
+        (first := Program(source)).items.append(first.value(shared))  # a call would part them
+        restarted = Program(source).restore(first.snapshot())
+        with pytest.raises(Outdated, match="'Order' as a frozen one"):
+            Program(later).restore(restarted.snapshot())
+
+
+def test_a_type_that_is_imported_under_another_name_takes_no_stored_values():
+    source = "Status = Enum('Status', 'OPEN')"
+    later = Program(f"Other = Enum('Status', 'OPEN')\n{source}")
+    assert later.restore(Program(source).put("Status.OPEN").snapshot()).items == [later.module.Status.OPEN]
