@@ -157,9 +157,12 @@ class Actor:
         """Send to a connection of a client port at once."""
         return self._context.send_frame(port, connection, payload)
 
-    def publish(self, port: str, parts: list[bytes]) -> None:
-        """Send at once to all subscribers whose topic is a prefix of the first part."""
-        self._context.publish(port, parts)
+    def publish(self, port: str, parts: list[bytes]) -> object:
+        """Send at once to all subscribers whose topic is a prefix of the first part.
+
+        Returns False if the transport knows that a subscriber has lost the message.
+        """
+        return self._context.publish(port, parts)
 
     def connect_peer(self, node: str, endpoint: str, storage_id: int = 0) -> None:
         """Make another node a peer, with that storage id if one is given. Raises EndpointUnusable."""

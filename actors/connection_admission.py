@@ -24,6 +24,7 @@ import zmq
 from zmq.utils import z85
 
 from actors.authenticated_connections import KeyedConnections, NoRoom
+from actors.backlog import Backlog, BacklogWatch
 from actors.connection_permissions import AskLater
 from actors.drop_counters import Counters
 from actors.origins import Origins
@@ -34,6 +35,8 @@ _EVENT = struct.Struct("=HI")
 _ZAP_ENDPOINT = "inproc://zeromq.zap.01"
 _ZAP_VERSION = b"1.0"
 _WELCOME = b"200"
+_FAILED = zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
+_FAILED |= zmq.EVENT_HANDSHAKE_FAILED_AUTH
 _REFUSED = b"400"  # for good: libzmq gives up the socket of this client
 # How many reports and questions one turn handles. The rest waits for the next turn.
 _MAX_IN_TURN = 256
@@ -121,7 +124,17 @@ class _Question(NamedTuple):
 class _LimitedPort:
     """One port; owned by the ConnectionLimit."""
 
-    __slots__ = ("connections", "excess", "keyed", "monitor", "name", "origins")
+    __slots__ = (
+        "backlog",
+        "connections",
+        "excess",
+        "has_failed",
+        "keyed",
+        "monitor",
+        "name",
+        "origins",
+        "unasked",
+    )
 
     def __init__(
         self,
@@ -136,6 +149,9 @@ class _LimitedPort:
         self.keyed = keyed  # None: there are no keys
         self.origins = Origins()  # filled only without keys
         self.excess: set[int] = set()  # descriptors of connections to cut
+        self.backlog: Backlog | None = None  # None: its unread bytes cannot be counted
+        self.unasked: set[int] = set()  # descriptors that were accepted since the last question
+        self.has_failed = False  # the last report was of a handshake that failed
 
 
 class ConnectionLimit:
@@ -150,6 +166,8 @@ class ConnectionLimit:
         self._limits = limits
         self._ports: dict[str, _LimitedPort] = {}
         self.paused_ports: set[str] = set()  # their new connections wait, as for a key that is not known yet
+        self.crowded_ports: set[str] = set()  # their new connections wait until more frames are read
+        self._watch: BacklogWatch | None = None
         self._waiting: deque[_Question] = deque(maxlen=_MAX_WAITING)  # the guard does not know their keys
         self._due: deque[_Question] = deque(maxlen=_MAX_WAITING)  # may be answered now
         self._questions = context.socket(zmq.ROUTER)
@@ -161,7 +179,7 @@ class ConnectionLimit:
         """Judge the connections of a socket. Call this before it is bound."""
         socket.set(zmq.ZAP_DOMAIN, port.encode())
         endpoint = f"inproc://connections-of-{port}"
-        events = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
+        events = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | _FAILED
         # The connections of a listener that is closed end without a report.
         socket.monitor(endpoint, events if keyed is None else events | zmq.EVENT_CLOSED)
         monitor = self._context.socket(zmq.PAIR)
@@ -178,6 +196,18 @@ class ConnectionLimit:
             most = most_open = sys.maxsize
         connections = Connections(most, limits.client_handshake_seconds, most_open)
         self._ports[port] = _LimitedPort(port, monitor, connections, keyed)
+
+    def bound_bytes(self, socket: Socket, port: str) -> Backlog:
+        """Bounds what a socket receives in bytes. Call this after `apply_to`, and before it is bound."""
+        self._watch = self._watch or BacklogWatch()
+        socket.set(zmq.RCVHWM, self._limits.unread_frames)
+        backlog = Backlog(self._limits.unread_bytes, has_heartbeats=port == PEER_PORT)
+        self._ports[port].backlog = backlog
+        return backlog
+
+    def note_drained(self, backlog: Backlog) -> None:
+        assert self._watch is not None
+        self._watch.note_drained(backlog)
 
     def connections(self, port: str) -> int:
         return len(self._ports[port].connections)
@@ -196,13 +226,16 @@ class ConnectionLimit:
 
         True if more is waiting: call this again in the next turn, because no descriptor will signal it.
         """
-        more = [self._take_reports(port) for port in self._ports.values()]
+        more = [self._take_reports(port, counters) for port in self._ports.values()]
+        if self.crowded_ports:
+            self.crowded_ports.clear()
+            self.ask_again()
         for port in self._ports.values():
             self._cut_excess(port, counters)
         for _ in range(_MAX_IN_TURN):
             question = self._next_question()
             if question is None:
-                return any(more)
+                return any(more) or bool(self.crowded_ports)
             self._answer(question, counters)
         return True
 
@@ -226,28 +259,60 @@ class ConnectionLimit:
         return _Question(connection, request_id, port.decode(), b"".join(key), time.monotonic(), address)
 
     def close(self) -> None:
+        if self._watch is not None:
+            self._watch.close()
         self._questions.close()
         for port in self._ports.values():
             port.monitor.close()
 
-    def _take_reports(self, port: _LimitedPort) -> bool:
+    def _take_reports(self, port: _LimitedPort, counters: Counters) -> bool:
         """Handles the reports of a port. Returns True if there may be more, for the next turn."""
         connections, now = port.connections, time.monotonic()
         for _ in range(_MAX_IN_TURN):
             if not int(port.monitor.get(EVENTS)) & POLLIN:
                 return False
             event, number = _EVENT.unpack(port.monitor.recv_multipart(zmq.DONTWAIT)[0])
+            self._look_for_old_protocol(port, event, number, counters)
+            if event & _FAILED:
+                continue
+            if port.backlog is not None:
+                self._follow_backlog(port, port.backlog, event, number, counters)
             if port.keyed is not None:
                 self._pass_on(port, port.keyed, event, number)
             if event == zmq.EVENT_ACCEPTED:
                 port.origins.open(number)
-            if event != zmq.EVENT_ACCEPTED:
+                if not connections.add(number, now):
+                    port.excess.add(number)
+            else:
                 port.origins.close(number)
                 connections.discard(number)
                 port.excess.discard(number)
-            elif not connections.add(number, now):
-                port.excess.add(number)
         return True
+
+    def _look_for_old_protocol(self, port: _LimitedPort, event: int, number: int, counters: Counters) -> None:
+        """libzmq ends a connection that speaks no ZMTP 3 without a question, and reports no failure."""
+        if event == zmq.EVENT_ACCEPTED:
+            port.unasked.add(number)
+        elif event == zmq.EVENT_DISCONNECTED and number in port.unasked:
+            port.unasked.remove(number)
+            if not port.has_failed and not int(self._questions.get(EVENTS)) & POLLIN:
+                remedy = "use a library that speaks ZMTP 3, as ZeroMQ 4 does"
+                counters.report("connection_wrong_protocol", f"port={port.name} remedy={remedy!r}")
+        port.has_failed = bool(event & _FAILED)
+
+    def _follow_backlog(
+        self, port: _LimitedPort, backlog: Backlog, event: int, number: int, counters: Counters
+    ) -> None:
+        assert self._watch is not None
+        if event == zmq.EVENT_ACCEPTED:
+            self._watch.begin(backlog, number)
+        else:
+            for ended in [number] if event == zmq.EVENT_DISCONNECTED else port.connections:
+                self._watch.end(backlog, ended)
+        while backlog.cuts:
+            sizes = f"unread_bytes={backlog.cuts.popleft()} most={backlog.most_bytes}"
+            remedy = "wait for answers before sending more"
+            counters.report("connection_cut", f"port={port.name} {sizes} remedy={remedy!r}")
 
     def _cut_excess(self, port: _LimitedPort, counters: Counters) -> None:
         while port.excess:
@@ -257,10 +322,13 @@ class ConnectionLimit:
     def _answer(self, question: _Question, counters: Counters) -> None:
         port = self._ports[question.port]
         user_id: str | None = ""
-        while self._take_reports(port):  # the report of this connection must come first
+        while self._take_reports(port, counters):  # the report of this connection must come first
             pass
         self._cut_excess(port, counters)
-        if port.name in self.paused_ports:
+        port.unasked.clear()
+        if port.backlog is not None and port.backlog.is_crowded():
+            self.crowded_ports.add(port.name)
+        if port.name in self.paused_ports or port.name in self.crowded_ports:
             self._waiting.append(question)
             return
         if port.keyed is not None:
@@ -295,3 +363,4 @@ class ConnectionLimit:
             keyed.close_all()
             port.connections.clear()
             port.excess.clear()
+            port.unasked.clear()

@@ -53,6 +53,7 @@ class KeyedPort(Port):
         self.connections = connections
         self.refusal = b""  # for a client that has chosen its routing id; empty: it gets no answer
         self._hands_over_until = 0  # the number of a connection; 0: no client has chosen an id
+        self._part_bytes += sockets.CURVE_BYTES
         self._listener = listener
         self._is_ahead = False  # libzmq would apply a judgement to a wrong connection
         if socket.type == zmq.XPUB:
@@ -146,7 +147,7 @@ class KeyedPort(Port):
                     self._is_ahead = False
                     connections.forget_late_topics()
                 return taken, False
-            payload, connection = frame.bytes, self._subscriber(frame)
+            payload, connection = self._count_read(frame), self._subscriber(frame)
             if frame.more or not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
                 detail = f"port={self.name} bytes={len(payload)}"
                 counters.report("publisher_bad_subscription", detail)

@@ -5,21 +5,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cached_property
 
 import zmq
 
 from actors import sockets
+from actors.backlog import Backlog
 from actors.connection_admission import ConnectionLimit
 from actors.drop_counters import Counters
 from actors.envelopes import MAX_ENVELOPE_PARTS, MAX_PART_BYTES, split_envelope, with_envelope
-from actors.origins import Origins, address_at
+from actors.origins import Origins, address_at, descriptor_of
+from actors.patience import Patience
 from actors.publisher import Publisher
-from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, Socket
+from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, SOURCE, Socket
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 
 Frames = list[tuple[bytes, bytes]]
+_SUBSCRIBE_BYTES = 12  # the name of the command on the wire, at most
+# Without the layer for other kinds of properties, which takes longer than the call.
+_property: Callable[[zmq.Frame, int], int] = zmq.backend.Frame.get
 _ENVELOPE_REMEDY = f"send at most {MAX_ENVELOPE_PARTS} parts of {MAX_PART_BYTES} bytes before the request"
 
 
@@ -39,6 +45,9 @@ class Port:
         self.has_head = name == PEER_PORT
         self.wrong_parts = "peer_wrong_parts" if name == PEER_PORT else "client_wrong_parts"  # a counter
         self._names_subscribers = False  # see ZeroMqTransport.track_origins()
+        self.backlog: Backlog | None = None  # None: unread bytes are not counted
+        self._part_bytes = sockets.PART_BYTES  # what a part takes on the wire beside its content
+        self._patience = Patience()
 
     @cached_property
     def _origins(self) -> Origins:
@@ -71,7 +80,10 @@ class Port:
     ) -> bool:
         self.unsure.add(self.name)
         try:
-            self.send(routing_id, SENDMORE)  # only the first part can find a queue full
+            try:
+                self.send(routing_id, SENDMORE)  # only the first part can find a queue full
+            except zmq.Again:
+                self._send_when_free(routing_id)
         except zmq.Again:
             counters.report("client_full", f"port={self.name}")
             return False
@@ -85,6 +97,15 @@ class Port:
         self.send(payload, DONTWAIT)
         return True
 
+    def _send_when_free(self, routing_id: bytes) -> None:
+        """Sends the first part of a frame once the I/O thread has made room. Raises Again if it does not."""
+        for _ in self._patience.pauses():
+            self.socket.get(EVENTS)  # the socket learns of room only now and then, or when it is asked
+            with suppress(zmq.Again):
+                self.send(routing_id, SENDMORE)
+                return
+        raise zmq.Again
+
     def receive(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
         """Returns the sender and the payload of each frame, and whether there may be more frames.
 
@@ -92,17 +113,29 @@ class Port:
         exception, which takes as long as receiving three frames.
         """
         if self.publisher is not None:
-            return self._receive_subscriptions(self.publisher, limits, counters)
+            taken, may_have_more = self._receive_subscriptions(self.publisher, limits, counters)
+        else:
+            taken, may_have_more = self._receive_frames(limits, counters)
+        if not may_have_more and self.backlog is not None and self.backlog.ended:
+            self.limit.note_drained(self.backlog)
+        return taken, may_have_more
+
+    def _receive_frames(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
         taken: Frames = []
         taken_bytes = 0
-        receive = self.socket.recv
+        receive, backlog = self.socket.recv, self.backlog
         take = self._take_request if self.is_for_clients else self._take_message
         for number in range(limits.drain_frames):
             try:
                 first = receive(DONTWAIT)
             except zmq.Again:
                 return taken, False
-            taken_bytes += take(first, receive(DONTWAIT, copy=False), taken, counters)
+            part = receive(DONTWAIT, copy=False)
+            size_bytes = take(first, part, taken, counters)
+            taken_bytes += size_bytes
+            if backlog is not None and (inflow := backlog.inflows.get(_property(part, SOURCE))) is not None:
+                inflow.read_bytes += size_bytes + self._part_bytes
+                inflow.frames += 1
             if number < 2 and not int(self.socket.get(EVENTS)) & POLLIN:
                 return taken, False  # mostly there are one or two frames, and asking costs less than raising
             if taken_bytes >= limits.drain_bytes:
@@ -114,7 +147,7 @@ class Port:
         has_head = self.has_head and part.more
         if has_head:
             first, part = part.bytes, self.socket.recv(DONTWAIT, copy=False)
-        size_bytes = len(first) + len(part)
+        size_bytes = len(part) + (len(first) + self._part_bytes if has_head else 0)
         if part.more or has_head != self.has_head:
             counters.report(self.wrong_parts, f"port={self.name}")
             return size_bytes + sockets.skip_parts(self.socket, part.more)
@@ -139,7 +172,7 @@ class Port:
         while part.more and len(envelope) < MAX_ENVELOPE_PARTS and len(part) <= MAX_PART_BYTES:
             envelope.append(part.bytes)
             part = self.socket.recv(DONTWAIT, copy=False)
-        size_bytes = sum(map(len, envelope)) + len(envelope) * sockets.PART_BYTES + len(part)
+        size_bytes = sum(map(len, envelope)) + len(envelope) * self._part_bytes + len(part)
         if part.more:
             counters.report(self.wrong_parts, f"port={self.name} remedy={_ENVELOPE_REMEDY!r}")
             return size_bytes + sockets.skip_parts(self.socket, True)
@@ -154,12 +187,19 @@ class Port:
         for _ in range(limits.drain_frames):
             if (frame := publisher.receive()) is None:
                 return taken, False
-            payload = frame.bytes
+            payload = self._count_read(frame)
             if not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
                 counters.report("publisher_bad_subscription", f"port={self.name} bytes={len(payload)}")
             else:
                 taken.append((self._origins.name_of(frame) if self._names_subscribers else b"", payload))
         return taken, True
+
+    def _count_read(self, subscription: zmq.Frame) -> bytes:
+        """Returns the content."""
+        if self.backlog is not None and (inflow := self.backlog.inflows.get(descriptor_of(subscription))):
+            inflow.read_bytes += len(subscription) + self._part_bytes + _SUBSCRIBE_BYTES
+            inflow.frames += 1
+        return subscription.bytes
 
     def close(self) -> None:
         self.socket.disable_monitor()

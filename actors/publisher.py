@@ -29,6 +29,7 @@ import zmq
 from actors import sockets
 from actors.drop_counters import Counters
 from actors.errors import LibraryCannotStart
+from actors.patience import Patience
 from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, Socket
 
 # How long one turn of the loop waits for the thread, in all. This is far less than an election timeout. It is
@@ -57,6 +58,7 @@ class Publisher:
         self._signal = select.poll()
         self._signal.register(self._descriptor, select.POLLIN)
         self._patience = PATIENCE_SECONDS  # what is left of it in this turn
+        self._for_room = Patience()
         self._was_used = False  # in this turn
         self.is_away = False  # the thread has the socket, and the loop has gone on
         self.is_jammed = False  # from JAM_SECONDS without the socket until all its frames are read
@@ -130,7 +132,7 @@ class Publisher:
             if self._results.empty():
                 return False
             self.take_back()
-        while self._catch_up():
+        while not self.is_away and self._catch_up():
             self._jam_due = None
             if not self._held:
                 return True
@@ -155,12 +157,30 @@ class Publisher:
         return not self.is_away
 
     def _send_parts(self, parts: list[bytes]) -> bool:
+        """Returns False if a subscriber had no room. The others get the message."""
+        if self._offer(parts):
+            return True
+        for _ in self._for_room.pauses():
+            if not self._catch_up():  # which also tells the socket of new room
+                self._held.appendleft(parts)
+                self._held_bytes += sum(map(len, parts))
+                return True
+            if self._offer(parts):
+                return True
+        # libzmq now leaves the full queue out until it has room, and does not tell how much it misses.
+        self._socket.set(zmq.XPUB_NODROP, 0)
+        self._offer(parts)
+        self._socket.set(zmq.XPUB_NODROP, 1)
+        self._counters.report("publisher_full", f"port={self._name}")
+        return False
+
+    def _offer(self, parts: list[bytes]) -> bool:
+        """Sends to all subscribers or to none. Only a first part can find a queue full."""
         try:
             for part in parts[:-1]:
                 self._send(part, SENDMORE)
             self._send(parts[-1], DONTWAIT)
         except zmq.Again:
-            self._counters.report("publisher_full", f"port={self._name}")
             return False
         return True
 

@@ -30,6 +30,7 @@ from actors.transport import TransportLimits
 
 MIN_LIBRARY = (4, 3, 3)
 _LONGEST_KEEPALIVE_SECONDS = 32_767  # Linux takes no more
+_UNREAD_FRAMES = 1 << 15  # see TransportLimits.unread_frames
 # How many new connections may wait to be accepted. After a failover all clients come at once, and a client
 # that finds the queue full waits for seconds. The kernel lowers this to its own limit.
 WAITING_CONNECTIONS = 4096
@@ -43,7 +44,9 @@ EVENTS = int(zmq.EVENTS)
 POLLIN = int(zmq.POLLIN)
 DONTWAIT = int(zmq.DONTWAIT)
 SENDMORE = int(zmq.DONTWAIT | zmq.SNDMORE)
+SOURCE = int(zmq.SRCFD)
 PART_BYTES = 9  # what a part takes on the wire beside its content, at most
+CURVE_BYTES = 33  # and what encryption adds to that
 
 _TCP_INFO = struct.Struct("=128xQ")  # up to tcpi_bytes_received, in Linux's struct tcp_info
 _TCP = re.compile(r"tcp://(?P<host>[^;/]+):(?P<port>[0-9]+)")
@@ -158,6 +161,8 @@ def publisher_listener(context: zmq.Context[Socket], limits: TransportLimits) ->
     # Every subscription is reported, not only a topic's first: each new subscriber needs the stream's state
     # at once.
     socket.set(zmq.XPUB_VERBOSE, 1)
+    # A full queue is reported, so that the publisher can wait for room, and count what it drops.
+    socket.set(zmq.XPUB_NODROP, 1)
     return socket
 
 
@@ -334,7 +339,7 @@ def _set_common(
     socket.set(zmq.AFFINITY, thread)
     # Limit the queues on both sides; 0 would mean no limit.
     socket.set(zmq.SNDHWM, frames)
-    socket.set(zmq.RCVHWM, unread_frames)
+    socket.set(zmq.RCVHWM, unread_frames or _UNREAD_FRAMES)
     # The sender of a larger part loses its connection before the part is read.
     socket.set(zmq.MAXMSGSIZE, largest_bytes)
     # The default is to wait forever: a node could not stop while a peer is dead.

@@ -50,12 +50,15 @@ class TransportLimits:
     client_handshake_seconds: float = 5.0
     # A subscriber over tcp:// that takes nothing for this time is cut off, and its queue is freed.
     publisher_stall_seconds: float = 10.0
-    # Frames of one connection that wait to be read: more than a client or a peer sends while the loop stalls
-    # for seconds. Clients and nodes of version 0.1 send ZMTP heartbeats. libzmq 4.3.5 aborts the process
-    # when it finds one after a full queue whose connection broke.
-    unread_frames: int = 1 << 15
+    # Frames of one connection that wait to be read. libzmq 4.3.5 aborts the process when it finds a heartbeat
+    # of ZMTP after a full queue whose connection broke. So 0 means no limit where `unread_bytes` holds, and
+    # elsewhere more than a client or a peer sends while the loop stalls for seconds.
+    unread_frames: int = 0
     # Refused connections stay until the time for their handshake is over. More than these are cut at once.
     refused_connections: int = 1 << 20
+    # What all connections of one port have sent and the loop has not read. Beyond it, the connection that has
+    # most is cut. This holds for tcp:// on Linux.
+    unread_bytes: int = 128 << 20
 
 
 class Transport(Protocol):

@@ -26,6 +26,7 @@ import zmq
 from actors import sockets
 from actors.address import ANYBODY
 from actors.authenticated_connections import KeyedConnections
+from actors.backlog import can_bound
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import Guard
 from actors.drop_counters import Counters
@@ -141,8 +142,9 @@ class ZeroMqTransport:
                 port = Port(name, socket, self._connection_limit, self._unsure)
                 if listener is not None:
                     socket.set(zmq.USE_FD, listener.detach())  # libzmq closes it
-                if name != PEER_PORT:
-                    self._connection_limit.apply_to(socket, name)
+                self._connection_limit.apply_to(socket, name)
+            if can_bound(endpoint):
+                port.backlog = self._connection_limit.bound_bytes(socket, name)
             port.is_for_clients = name != PEER_PORT
             port.endpoint = sockets.bind(socket, endpoint)
         except BaseException:
@@ -314,6 +316,7 @@ class ZeroMqTransport:
             self._callbacks[descriptor]()
         if self._limit_is_due:
             self._limit_is_due = self._connection_limit.serve(self._counters)
+            self.ready_ports |= self._connection_limit.crowded_ports
             self.ready_ports |= {name for name, port in self._keyed.items() if port.connections.left_topics}
 
     def _clear_jam(self, port: str, publisher: Publisher, timeout_seconds: float | None) -> float | None:

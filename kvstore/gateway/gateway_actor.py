@@ -337,6 +337,7 @@ class GatewayActor(Actor):
         if status_frames:
             self._status_requests.take(status_frames)
         self._meter.received_bytes += received_bytes
+        self.gossip.monitor.on_received(self._meter.received_bytes)
         self._pass_on(now)
         if not self._intake.is_idle or (self._due_at > now + SWEEP_SECONDS and self._pending):
             self._schedule(now)

@@ -28,6 +28,7 @@ from actors import (
     library_version,
 )
 from kvstore import protocol
+from kvstore.gateway.pending_requests import MAX_BYTES
 from kvstore.key_files import read_cluster_keys
 from kvstore.node.await_own_names import await_own_names
 from kvstore.node.certificate_watch import check_certificates
@@ -49,6 +50,7 @@ from kvstore.process.memory import (
     freeze,
     keep_freed_memory,
     slow_collector,
+    spare_address_space,
     stop_collecting,
     use_large_pages,
 )
@@ -81,6 +83,7 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     OwnNameUnknown if the host name of one stays unknown, CertificateUnusable, and whatever ends an actor.
     """
     logs.configure(settings.name, settings.log_level, settings.log_format)
+    spare_address_space()
     check_certificates(settings)
     limits = within_open_files(LIMITS)
     warn_of_outgoing_ports((settings.peer, settings.client, settings.watch))
@@ -168,7 +171,8 @@ class _Process(NamedTuple):
             storage = directory.open_log(drops_bodies=True)
             if loop is not None:
                 undo.callback(storage.abandon)
-            transport = undo.enter_context(closing(self.make_transport(self.limits, self.guard)))
+            limits = within_memory(self.limits, settings.most_memory_mib * MEBIBYTE)
+            transport = undo.enter_context(closing(self.make_transport(limits, self.guard)))
             system = build_system(
                 settings,
                 storage,
@@ -239,6 +243,12 @@ def _make_source_watch(settings: NodeSettings) -> SourceWatch | None:
 
     read = partial(read_source, settings.restore_from, settings.encryption_key)
     return SourceWatch(settings.restore_from, read, may_be_empty=settings.allow_empty_source)
+
+
+def within_memory(limits: TransportLimits, most_bytes: int) -> TransportLimits:
+    """Even a small node has room for the requests that may wait, which is what one client sends at most."""
+    unread_bytes = min(max(most_bytes // 8, MAX_BYTES + MAX_BYTES // 8), 1024 * MEBIBYTE)
+    return replace(limits, unread_bytes=unread_bytes)
 
 
 def within_open_files(limits: TransportLimits) -> TransportLimits:

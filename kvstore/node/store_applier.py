@@ -384,7 +384,9 @@ class StoreApplier(ApplierActor):
             at_port = [[USERS_TOPIC, note], *frames]
         self._published_count += len(at_port)
         self._published_bytes += sum(map(len, chain.from_iterable(at_port)))
-        super()._publish(at_port)
+        for parts in at_port:
+            if self.publish(WATCH_PORT, parts) is False:
+                self._hub.counters["dropped_frames"] += 1
         self.channels.publish(frames)
 
     def _report(self, message: QueryStatus) -> None:

@@ -20,7 +20,9 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import resource
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +38,19 @@ def keep_freed_memory() -> None:
     allocated here is never written, so it takes no memory.
     """
     bytes(LARGE_BLOCK_BYTES)
+
+
+_ARENA_MAX: Final = -8  # M_ARENA_MAX
+
+
+def spare_address_space() -> None:
+    """Under `ulimit -v`, makes all threads that start from now on share one heap.
+
+    glibc reserves 64 MiB at a time for each thread, and keeps what one has freed from the others.
+    """
+    if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
+        with suppress(AttributeError):
+            ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
 
 
 PAGE_BYTES: Final = 2 << 20

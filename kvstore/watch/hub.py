@@ -57,7 +57,7 @@ Frame = list[bytes]
 
 MAX_STREAMS: Final = 10_000
 MAX_PATH_PREFIXES: Final = 10_000
-MAX_PATH_EVENTS: Final = 4096  # of one revision; a subscriber's queue has no room for more at once
+MAX_PATH_EVENTS: Final = 4096  # of one revision; more would hold the loop up for too long
 MAX_PUBLISHED_EVENTS: Final = MAX_PUBLISHED_BYTES // 11  # the smallest event has 11 bytes
 # The most events encoded per revision, for all streams: roughly 10 ms. Watchers of further streams ask
 # for the history.

@@ -115,4 +115,5 @@ def test_a_link_heals_if_libzmq_gave_up_only_one_of_its_connections(world, lost)
             patch.setattr(sockets, "move", lambda socket, _, endpoint: sockets.connect(socket, endpoint))
             link(first, second)
             found = first.recorder.connections
-            pump([first.system], lambda: ("found", "n2") in found, each=lambda: first.send("n2", Note(1)))
+            systems = [first.system, second.system]
+            pump(systems, lambda: ("found", "n2") in found, each=lambda: first.send("n2", Note(1)))

@@ -21,7 +21,6 @@ from actors import (
 from actors.peer_link import Sender
 from tests.actors.proxy import Proxy
 from tests.actors.world import (
-    DEADLINE_SECONDS,
     Inward,
     MemoryWorld,
     Node,
@@ -199,7 +198,7 @@ def test_the_end_is_told_though_only_sending_noticed_the_beginning(sockets: Sock
     first, second = Node(sockets, "n1"), Node(sockets, "n2")
     first.system.connect_peer("n2", second.endpoint)
     transport = sockets_of(first)
-    assert transport._peers["n2"].express.socket.poll(int(1e3 * DEADLINE_SECONDS), zmq.POLLOUT)
+    pump([second.system], lambda: transport._peers["n2"].express.socket.poll(0, zmq.POLLOUT))
     assert transport.peer_changes == {}
     assert transport.send_peer("n2", b"header", b"frame", True)
     assert transport.peer_changes == {"n2": True}

@@ -13,6 +13,7 @@ from kvstore.gateway.overview import Overview
 from kvstore.remedies import AlarmCause
 from raft.actor_messages import SpaceChanged, StateSize
 
+JUDGED_BYTES = 8 << 20
 FRESH_SECONDS = 0.2  # older alarms are recomputed, so that a client that was just refused sees the reason
 
 
@@ -42,6 +43,7 @@ class Monitor:
         self._memory_judge = MemoryJudge()
         self._memory_notice = MemoryNotice(is_low=False, is_full=False)  # the last one
         self._looked_at = 0.0
+        self._judged_bytes = 0  # what clients had sent when that last made the node look at its memory
 
     def announce(self) -> None:
         self._tell(self._space_alarm.take_notice())
@@ -55,6 +57,12 @@ class Monitor:
     def on_state_size(self, message: StateSize) -> None:
         self._space_alarm.note_size(message)
         self._judge_memory(repeats=False)
+
+    def on_received(self, total_bytes: int) -> None:
+        """Clients can send more in the second between two announcements than a node keeps in reserve."""
+        if total_bytes >= self._judged_bytes + JUDGED_BYTES:
+            self._judged_bytes = total_bytes
+            self._judge_memory(repeats=False)
 
     def _judge_memory(self, *, repeats: bool) -> None:
         if (memory := self._overview.sources.memory) is None:

@@ -93,7 +93,7 @@ class Gossip:
         self._seeding, self._clocks, self._unix_time = settings.seeding, settings.clocks, settings.unix_time
         self._own_ways = deque[str](maxlen=MAX_WAYS)  # the addresses at which this node has reached itself
         self._committed = MemberNews(0, b"")  # the last configuration that was known to be committed
-        self._monitor = Monitor(
+        self.monitor = Monitor(
             host,
             Alarms(settings.unix_time),
             space_alarm,
@@ -112,8 +112,8 @@ class Gossip:
         self._counters = counters
         self.handlers: dict[type, Callable[[Any], None]] = {
             Held: self._on_held,
-            SpaceChanged: self._monitor.on_space_changed,
-            StateSize: self._monitor.on_state_size,
+            SpaceChanged: self.monitor.on_space_changed,
+            StateSize: self.monitor.on_state_size,
             StatesDiffer: self._on_states_differ,
         }
 
@@ -125,13 +125,13 @@ class Gossip:
     def tend(self, now: float) -> None:
         for peer in self._peers.audience():
             self._send(peer, self._peers.own)
-        self._monitor.announce()
+        self.monitor.announce()
         if (stored := self._overview.sources.stored()) is not None:
             self._tell(
                 self._peers.audience(), self._members_behind.judge(stored, self._peers.silent(now), now)
             )
         self._call_seeds(now)
-        self._monitor.look(now)
+        self.monitor.look(now)
         self.version.tend(frozenset(self._peers.audience()))
         self._compare_clocks(sorted(self.other_members()))
         self._raise_version()
@@ -188,7 +188,7 @@ class Gossip:
         now = self._membership.configuration
         notes = {name: note_of(address) for name, address in now.addresses.items()}
         return {
-            "alarms": self._monitor.fresh_alarms().listed(),
+            "alarms": self.monitor.fresh_alarms().listed(),
             "founding": self._peers.founding,
             "unrecorded": in_order(now.electorate - now.storage_ids.keys()),
             "behind": self._behind(),

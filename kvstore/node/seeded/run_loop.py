@@ -9,7 +9,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 
-from actors import Actor, Address, Clock, Codec, System, Transport
+from actors import Actor, Address, Clock, Codec, System, Transport, ZeroMqTransport
+from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import check_ids, has_outdated_list
 from kvstore.node.node_without_cluster import CLIENT_PORT
@@ -107,6 +108,8 @@ class RunLoop:
             system.add(each)
         system.open_peer_port(settings.peer)
         system.open_client_port(actor, CLIENT_PORT, settings.client)
+        if isinstance(transport, ZeroMqTransport):
+            transport.refuse_routing_ids_with(CLIENT_PORT, CHOSEN_ROUTING_ID)
         return system
 
     def seeding(self) -> Seeding:

@@ -37,3 +37,20 @@ def test_many_large_values_of_one_frame_are_all_answered_though_not_at_once():
     replies = client.replies()
     assert sum(reply.request_count for reply in replies) == 20
     assert not any(isinstance(reply, Refusal) for reply in replies)
+
+
+def test_puts_are_refused_before_the_next_look_by_the_clock(monkeypatch):
+    """A client can send hundreds of megabytes in a second."""
+    monkeypatch.setattr(MemoryGauge, "read", lambda _: Memory(0, 1 << 30))
+    cluster = MemoryCluster(1)
+    for name in cluster.names:
+        cluster.crash(name)
+        cluster.gauges[name] = MemoryGauge()
+        cluster.start(name)
+    client = cluster.client(cluster.leader())
+    monkeypatch.setattr(MemoryGauge, "read", lambda _: Memory(1 << 30, 0))
+    for _ in range(16):
+        client.ask(protocol.WRITE, [protocol.put_body(0, 0, 0, b"large", VALUE)])
+    cluster.run(0.5)
+    codes = [protocol.split_results(reply.blob, 1)[0][0] for reply in client.replies()]
+    assert len(codes) == 16 and protocol.SPACE_EXCEEDED in codes
