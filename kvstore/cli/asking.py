@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import click
 
-from kvstore.cli import output
+from kvstore.cli import exit_codes, output
+
+if TYPE_CHECKING:
+    from kvstore.client import Client
 
 YES = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 
@@ -21,3 +26,18 @@ def agrees(question: str) -> bool:
         return True
     output.say("nothing was changed")
     return False
+
+
+def confirm_size(
+    client: Client, replaced: Iterable[tuple[bytes, bytes | None]], *, yes: bool = False
+) -> None:
+    """Warns of a change that is too large to be undone for long, and ends the command if a person declines.
+
+    `replaced` has each key that will be written, with its present value or None.
+    """
+    from kvstore.client.history.reach import why_short_lived
+
+    if warning := why_short_lived(client, replaced):
+        output.say(f"assent: {warning}")
+        if not yes and has_terminal() and not agrees("Go on?"):
+            raise click.exceptions.Exit(exit_codes.GENERAL)

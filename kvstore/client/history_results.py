@@ -5,6 +5,7 @@ May know: how stamps and rows are encoded. A decoder raises MalformedFrame if it
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
@@ -19,6 +20,9 @@ MILLISECOND: Final = timedelta(milliseconds=1)
 _LATEST_MS: Final = (datetime(9999, 1, 1, tzinfo=UTC) - EPOCH) // MILLISECOND
 _CAUSES: Final[dict[int, Cause]] = {history.BY_EXPIRY: "lease expired", history.BY_REVOKE: "lease revoked"}
 _OTHER_AUTHORS: Final = ("lease expired", "lease revoked", "calls itself ")
+_MARK: Final = re.compile(
+    r"(?:\A|(?<=.) )\[piece ([1-9][0-9]*)(, the last,)? of change ([0-9a-f]{8})\]\Z", re.DOTALL
+)
 
 # Why a plan leaves a key as it is.
 CHANGED_SINCE: Final = "changed since"
@@ -35,6 +39,21 @@ _CODES: Final = {
     FORGOTTEN: "forgotten",
     TOO_LARGE: "too_large",
 }
+
+
+class Piece(NamedTuple):
+    """A revision's place among those of one command. They share the name `change`, and count from 1."""
+
+    change: str
+    number: int
+    is_last: bool
+
+    def __str__(self) -> str:
+        return f"piece {self.number}{', the last,' * self.is_last} of change {self.change}"
+
+    def behind(self, message: str) -> str:
+        """Returns the message as the nodes store it."""
+        return f"{message} [{self}]" if message else f"[{self}]"
 
 
 class Stamp(NamedTuple):
@@ -54,6 +73,11 @@ class Stamp(NamedTuple):
     cause: Cause = "write"
 
     @property
+    def piece(self) -> Piece | None:
+        """Says which piece this revision is, if its command took several."""
+        return getattr(self, "marked", None)
+
+    @property
     def author(self) -> str:
         """The author in words, such as "deploy (key ci)" or "calls itself 'billing.py' on web1"."""
         if self.cause == "lease expired":
@@ -65,6 +89,12 @@ class Stamp(NamedTuple):
         user = f"user {self.user!r}" if self.user.startswith(_OTHER_AUTHORS) else self.user
         who = f"{user} ({details})" if user and details else user or details or "unknown"
         return who if self.cause == "write" else f"lease revoked, {who}"
+
+
+class _PieceStamp(Stamp):
+    """The piece is no field, so that programs go on unpacking a stamp."""
+
+    marked: Piece
 
 
 class KeyChange(NamedTuple):
@@ -199,7 +229,12 @@ def time_of(time_ms: int) -> datetime:
 
 def decode_stamp(item: Any) -> Stamp:
     revision, time_ms, cause, user, key, client, host, message = fields(item, int, int, int, *[str] * 5)
-    return Stamp(revision, time_of(time_ms), user, key, client, host, message, _CAUSES.get(cause, "write"))
+    stamp = Stamp(revision, time_of(time_ms), user, key, client, host, message, _CAUSES.get(cause, "write"))
+    if not (mark := _MARK.search(message)):
+        return stamp
+    piece = _PieceStamp(*stamp._replace(message=message[: mark.start()]))
+    piece.marked = Piece(mark[3], int(mark[1]), bool(mark[2]))
+    return piece
 
 
 def change_of(key: bytes, before: KeyValue | None, after: KeyValue | None) -> KeyChange:

@@ -240,6 +240,7 @@ class NodeStatus(NamedTuple):
     unrecorded: tuple[str, ...] = ()  # voters whose storage ids the configuration lacks
     founding: str | None = None  # tells apart clusters with one id. None: it has no data, or does not say
     behind: tuple[str, ...] = ()  # members that run, and have not stored what the leader sent 10 s ago
+    history_limit_bytes: int = 64 << 20  # of the store's own history; 0: none. Reported since 0.7
 
 
 class State(Enum):

@@ -323,6 +323,7 @@ def _make_applier(
         guard.may = lambda number, right: machine.users.may(number, right)
         guard.extent_of = lambda number: machine.users.readable_by(number)
     applied_index = _restore(settings, machine, storage, recovered, fence)
+    machine.history_limit_bytes = settings.history_policy.size_bytes
     compactor = Compactor(settings.history_policy, machine.kept_history)
     bump = noted_bump(recovered.snapshot, settings.name) or settings.bump_revision
     raising = RaiseAfterRestore(machine, time.time if clocks is None else clocks.time_of_majority, bump)

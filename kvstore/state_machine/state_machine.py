@@ -133,6 +133,7 @@ class StoreMachine(BaseStateMachine):
         self.watch_hub = watch_hub
         self.applied_index = 0  # every entry up to here was applied, once
         self.other_commands = 0  # commands other than puts; each may have created very many objects
+        self.history_limit_bytes = 0  # of this node's compaction policy, only for its status
         self._store = Store()
         self._disposal: Disposal | None = None  # of the state that a restored snapshot has replaced
         self.repacking = Repacking()
@@ -719,6 +720,7 @@ class StoreMachine(BaseStateMachine):
             "users": len(self.users),
             "compact_revision": self._store.compact_revision,
             "history_bytes": self._store.history_bytes,
+            "history_limit_bytes": self.history_limit_bytes,
             "store_bytes": self._store.data_bytes,
             "cluster_version": self.cluster_version,
             "rules": self.cluster_version,  # the name that clients of 0.3 and 0.4 read

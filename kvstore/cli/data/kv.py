@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import escapes, output
+from kvstore.cli.asking import YES, confirm_size
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound, Purged
 from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
@@ -324,21 +325,25 @@ def say_purged(key: bytes) -> None:
 @click.option("--prefix", is_flag=True, help="Delete all keys that begin with KEY.")
 @click.option("--recursive", is_flag=True, help="Delete KEY and all keys that begin with KEY/.")
 @MESSAGE
+@YES
 @click.pass_obj
-def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, message: str) -> None:
+def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, message: str, yes: bool) -> None:
     """Delete KEY, and show how many keys were deleted. Deleting nothing is no failure.
 
     One revision deletes at most 20000 keys. More are deleted in several revisions, so a reader may see only
-    some of them gone. If the command is interrupted, repeat it.
+    some of them gone. `assent undo` takes them back together. If the command is interrupted, repeat it.
+
+    If the keys are too large for the history, the command warns first, and asks on a terminal.
     """
     if recursive:
-        _delete_tree(invocation, key, prefix, message)
+        _delete_tree(invocation, key, prefix, message, yes)
         return
     if prefix and not key:
         # An unset variable in a script would delete the whole store.
         raise BadKey("bad key: an empty prefix would delete everything: give at least one character")
     with invocation.client() as client:
         if prefix:
+            confirm_size(client, _doomed(client, key_bytes(key)), yes=yes)
             with Progress("deleting keys"):
                 deleted = client.delete_all(key_bytes(key), message=message)
             _write_deleted(invocation, deleted)
@@ -350,14 +355,24 @@ def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, mess
         output.write_line(f"deleted {result.deleted}".encode())
 
 
-def _delete_tree(invocation: Invocation, key: str, prefix: bool, message: str) -> None:
+def _delete_tree(invocation: Invocation, key: str, prefix: bool, message: str, yes: bool) -> None:
     if prefix:
         raise click.UsageError("use either --prefix or --recursive, not both")
     if not normal_path(key_bytes(key)):
         raise BadKey("bad key: the root would delete everything: give a path below it")
-    with invocation.client() as client, Progress("deleting keys"):
-        deleted = client.delete_tree(path_bytes(client, key), message=message)
+    with invocation.client() as client:
+        path = path_bytes(client, key)
+        confirm_size(client, _doomed(client, normal_path(path) + SEPARATOR), yes=yes)
+        with Progress("deleting keys"):
+            deleted = client.delete_tree(path, message=message)
     _write_deleted(invocation, deleted)
+
+
+def _doomed(client: Client, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yields what a delete would remove, as far as that can be read: a warning must not prevent it."""
+    with suppress(PermissionDenied, Compacted):
+        for page in client.pages(prefix):
+            yield from ((item.key, item.value) for item in page.items)
 
 
 def _write_deleted(invocation: Invocation, result: TreeDeleted) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from kvstore.cli.asking import confirm_size
 from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS, PUT
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_PUT_BYTES
 
@@ -45,21 +46,27 @@ def replace_tree(
     if len(revisions := [*_revisions(operations)]) > 1:
         client.lowlevel.run(rights_steps(keys))
         client.lowlevel.run(room_steps([[growths[each.item[1]] for each in some] for some in revisions]))
+    confirm_size(client, ((key, present.get(key)) for key in keys))
     commit_all(client, operations, on_put, message)
 
 
 def commit_all(
     client: Client, operations: list[Operation], on_put: Callable[[], None], message: str = ""
 ) -> None:
-    """Commits the operations in as few revisions as the protocol allows. Calls `on_put` for each put."""
-    for some in _revisions(operations):
+    """Commits the operations as one change, in as few revisions as it can. Calls `on_put` for each put."""
+    from kvstore.client.ops.kv import put_call
+    from kvstore.client.ops.pieces import Pieces
+    from kvstore.client.ops.txn import Tree, transaction_call
+
+    pieces, revisions = Pieces(message), [*_revisions(operations)]
+    for some in revisions:
         if _size_of(some[0]) > _MAX_BYTES:  # only a plain put has room for the largest values
             _, key, value, lease, *_ = some[0].item
-            has_room = _size_of(some[0]) + MAX_MESSAGE_BYTES < MAX_PUT_BYTES
-            client.put(key, value, lease=lease, message=message if has_room else "")
-            on_put()
-            continue
-        client.txn().then(*_nested(some)).commit(message=message)
+            call = put_call(key, value, False, lease=lease)
+        else:
+            call = transaction_call(Tree((), tuple(_nested(some))))
+        has_room = _size_of(some[0]) + MAX_MESSAGE_BYTES < MAX_PUT_BYTES
+        client.lowlevel.run(pieces.write_steps(call, is_last=some is revisions[-1], has_room=has_room))
         for operation in some:
             if operation.item[0] == PUT:
                 on_put()

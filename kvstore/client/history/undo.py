@@ -35,8 +35,8 @@ from kvstore.client.history_results import (
 )
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
-from kvstore.client.ops.messages import noted_steps
 from kvstore.client.ops.packing import batches_of, in_groups
+from kvstore.client.ops.pieces import Pieces
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.ops.upkeep import pin_call
 from kvstore.client.results import KeyValue, PutResult
@@ -50,6 +50,7 @@ KEYS_AT_ONCE: Final = 2700
 _KEYS_IN_GROUP: Final = 60
 _BYTES_AT_ONCE: Final = 1_400_000
 _OVERHEAD_BYTES: Final = 48  # of a key's compare and write
+_MARK_BYTES: Final = 48  # of a piece, behind the message
 _NOTED_BYTES: Final = MAX_BODY_BYTES - MAX_MESSAGE_BYTES - 256  # a larger write has no room for a message
 
 # ---------------------------------------------------------------- plans
@@ -126,7 +127,7 @@ def _revision_of(record: KeyValue | None) -> int:
 
 
 def _short(form: str, keys: Keys) -> str:
-    room = MAX_MESSAGE_BYTES - len(form)
+    room = MAX_MESSAGE_BYTES - _MARK_BYTES - len(form)
     return form.format(str(keys).encode()[:room].decode(errors="ignore"))
 
 
@@ -199,19 +200,19 @@ def apply_steps(plan: Plan, message: str | None) -> Steps[Applied]:
     if len(batches) > 1:  # one revision is written whole, or not at all
         yield from check_steps(plan)
         yield from _pin_steps(plan, MAX_PIN_SECONDS)
-    said = plan.message if message is None else message
+    pieces = Pieces(plan.message if message is None else message)
     while batches:
         batch = batches.pop()
         try:
-            yield from _batch_steps(batch, said, applied)
+            yield from _batch_steps(batch, pieces, applied, is_last=not batches)
         except TooLarge:
             if len(batch) == 1:
                 applied.skipped.append(Skipped(batch[0].key, TOO_LARGE))
             else:
                 batches += batch[len(batch) // 2 :], batch[: len(batch) // 2]
         except AssentError as error:
-            if isinstance(error, UpgradeNeeded) and said and message is None:
-                said = ""  # nobody asked for it, and cluster version 2 has no messages
+            if isinstance(error, UpgradeNeeded) and pieces.message and message is None:
+                pieces.message = ""  # nobody asked for it, and cluster version 2 has no messages
                 batches.append(batch)
                 continue
             if applied.done:
@@ -239,11 +240,10 @@ def _pin_steps(plan: Plan, seconds: int) -> Steps[None]:
             )
 
 
-def _batch_steps(batch: list[KeyChange], message: str, applied: Applied) -> Steps[None]:
+def _batch_steps(batch: list[KeyChange], pieces: Pieces, applied: Applied, *, is_last: bool) -> Steps[None]:
     """Writes one revision, and notes in `applied` what became of each key."""
-    has_room = _size_of(batch[0]) <= _NOTED_BYTES
     try:
-        revision, outcomes = yield from _write_steps(batch, message if has_room else "")
+        revision, outcomes = yield from _write_steps(batch, pieces, is_last)
     except TooLarge:
         if len(batch) > 1 or batch[0].after is None:
             raise
@@ -284,11 +284,12 @@ def _size_of(change: KeyChange) -> int:
     return 2 * len(change.key) + len(change.after.value if change.after else b"") + _OVERHEAD_BYTES
 
 
-def _write_steps(batch: list[KeyChange], message: str) -> Steps[tuple[int, list[bool]]]:
+def _write_steps(batch: list[KeyChange], pieces: Pieces, is_last: bool) -> Steps[tuple[int, list[bool]]]:
     """Returns the revision, and for each key whether it was written."""
     groups = in_groups([*map(_guarded, batch)], _KEYS_IN_GROUP)
     call = transaction_call(Tree((), tuple(groups)))
-    result: TxnResult = (yield from noted_steps(call, message)) if message else (yield call)
+    has_room = _size_of(batch[0]) <= _NOTED_BYTES
+    result: TxnResult = yield from pieces.write_steps(call, is_last=is_last, has_room=has_room)
     outcomes = [
         bool(each) for group in result.results if isinstance(group, TxnResult) for each in group.results
     ]

@@ -18,7 +18,6 @@ from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.expiring import expiring_put
 from kvstore.client.ops.kv import AnyLease, Consistency, Selection
-from kvstore.client.ops.messages import noting
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import check, checked
 from kvstore.client.ops.quotas import Usage, owners_steps, usage_steps
@@ -247,7 +246,7 @@ class SharedMethods:
         self, prefix: str | bytes, *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> TreeDeleted:
         """Deletes all keys that begin with `prefix`, however many: in pieces, like delete_tree()."""
-        return self.lowlevel.run(noting(tree.delete_steps([kv.key_prefix(prefix)]), message), timeout_seconds)
+        return self.lowlevel.run(tree.delete_steps([kv.key_prefix(prefix)], message), timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: Seconds | None = None) -> CompactResult:
         """Removes the history before a revision. Reads and watches of older revisions fail from then on."""
@@ -297,7 +296,7 @@ class SharedMethods:
         More than 20 000 keys are deleted in pieces, each in a revision of its own, so others may see a part
         of them gone. After an error, what was deleted stays deleted, and the method can be called again.
         """
-        deleting = noting(tree.delete_steps(tree.spans_of(tree.tree_path(path))), message)
+        deleting = tree.delete_steps(tree.spans_of(tree.tree_path(path)), message)
         result: TreeDeleted = self.lowlevel.run(checked(check(self._bare(path)), deleting), timeout_seconds)
         return result
 

@@ -15,6 +15,7 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.pieces import Pieces
 from kvstore.client.results import DeleteResult, TreeDeleted
 from kvstore.client.steps import Steps
 from kvstore.protocol.key_paths import below, normal_path
@@ -89,12 +90,16 @@ def _is_seen(span: tuple[bytes, bytes]) -> Steps[bool]:
     return bool(found.items)
 
 
-def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps[TreeDeleted]:
+def delete_steps(spans: list[tuple[bytes, bytes]], message: str = "") -> Steps[TreeDeleted]:
     """Deletes some ranges: all in one revision if they have few enough keys, otherwise in pieces as large as
     possible."""
+    return _delete_steps(spans, Pieces(message))
+
+
+def _delete_steps(spans: list[tuple[bytes, bytes]], pieces: Pieces) -> Steps[TreeDeleted]:
     if len(spans) > 1:
         try:
-            at_once: TreeDeleted = yield _delete_at_once(spans)
+            at_once: TreeDeleted = yield from pieces.write_steps(_delete_at_once(spans), is_last=True)
             return at_once
         except errors.TooLarge:
             pass
@@ -102,12 +107,13 @@ def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps[TreeDeleted]:
             if (yield from _is_seen(spans[0])):
                 raise
             spans = spans[1:]  # the user's right may be one to the prefix
-    revision = deleted = pieces = 0
+    revision = deleted = 0
     for start, end in spans:
         cut = end
         while True:
             try:
-                gone: DeleteResult = yield kv.delete_call(start, cut, False)
+                call, is_last = kv.delete_call(start, cut, False), (start >= spans[-1][0] and cut == end)
+                gone: DeleteResult = yield from pieces.write_steps(call, is_last=is_last)
             except errors.TooLarge:
                 page: RangeResult = yield kv.range_call(
                     (start, end),
@@ -118,8 +124,8 @@ def delete_steps(spans: list[tuple[bytes, bytes]]) -> Steps[TreeDeleted]:
                 )
                 cut = page.items[-1].key + b"\0" if page.more else end
                 continue
-            revision, deleted, pieces = gone.revision, deleted + gone.deleted, pieces + bool(gone.deleted)
+            revision, deleted = gone.revision, deleted + gone.deleted
             if cut == end:
                 break
             start, cut = cut, end
-    return TreeDeleted(revision, deleted, pieces)
+    return TreeDeleted(revision, deleted, len(pieces.revisions))

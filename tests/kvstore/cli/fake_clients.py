@@ -121,7 +121,7 @@ class FakeHistory:
         }
         return SimpleNamespace(**reads)
 
-    def kept(self, *, timeout_seconds: float) -> list[Any]:
+    def kept(self, *, timeout_seconds: float = 0) -> list[Any]:
         return []
 
 
@@ -292,7 +292,9 @@ class FakeClient:
         statuses = self._cluster.statuses if timeout_seconds >= self._cluster.answer_seconds else {}
         return {endpoint: statuses.get(endpoint) for endpoint in self._cluster.opened_with[0]}
 
-    def status(self, endpoint: str, *, timeout_seconds: float) -> NodeStatus:
+    def status(self, endpoint: str = "", *, timeout_seconds: float = 0) -> Any:
+        if not endpoint:
+            return SimpleNamespace(history_limit_bytes=64 << 20)
         found = self._cluster.statuses.get(endpoint)
         if endpoint in self._cluster.strangers:
             raise ClusterMismatch(endpoint, "c1", self._cluster.strangers[endpoint])

@@ -1,0 +1,55 @@
+"""A command that takes several revisions marks them as the pieces of one change, which an undo takes whole.
+
+May know: calls, steps and messages. The mark follows the message, so nodes need to know nothing of it.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Any
+
+from kvstore.client.history_results import Piece
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.messages import check_message, noted, noted_steps
+from kvstore.client.results import PutResult
+from kvstore.client.steps import Steps
+from kvstore.errors import UpgradeNeeded
+from kvstore.protocol_codes import MAX_MESSAGE_BYTES
+
+
+class Pieces:
+    """The writes of one command, which are made one after the other."""
+
+    def __init__(self, message: str = "") -> None:
+        check_message(message)
+        self.message = message
+        self.revisions: list[int] = []  # of the writes that have changed something
+        self._change = os.urandom(4).hex()
+
+    def write_steps(self, call: Call, *, is_last: bool, has_room: bool = True) -> Steps[Any]:
+        """Makes the next write, and returns its result. A command's only write gets no mark.
+
+        `has_room` is false for a value that fills its request. That write has neither message nor mark.
+        """
+        result = yield from self._noted_steps(call, is_last) if has_room else _plain_steps(call, "")
+        if _has_written(result):
+            self.revisions.append(result.revision)
+        return result
+
+    def _noted_steps(self, call: Call, is_last: bool) -> Steps[Any]:
+        marked = Piece(self._change, len(self.revisions) + 1, is_last).behind(self.message)
+        if (self.revisions or not is_last) and len(marked.encode()) <= MAX_MESSAGE_BYTES:
+            with suppress(UpgradeNeeded):  # cluster version 2 has no messages
+                return (yield noted(call, marked))
+        return (yield from _plain_steps(call, self.message))
+
+
+def _plain_steps(call: Call, message: str) -> Steps[Any]:
+    return (yield from noted_steps(call, message)) if message else (yield call)
+
+
+def _has_written(result: Any) -> bool:
+    if isinstance(result, PutResult) or getattr(result, "deleted", False):
+        return True
+    return any(map(_has_written, getattr(result, "results", ())))
