@@ -188,7 +188,8 @@ class BacklogWatch:
                 rests_until = now + _REST_SECONDS
                 self._stirred |= self._resting
                 while self._resting:
-                    self._listen_to(self._resting.pop())
+                    if (number := self._resting.pop()) in self._open:
+                        self._listen_to(number)
             if has_grown:
                 self._look(now)
             else:

@@ -21,8 +21,10 @@ from actors import (
 from actors import peer_public_key_search as peer_keys
 from actors.address import ANYBODY
 from actors.authenticated_connections import HANDLE_BYTES, KeyedConnections
+from actors.backlog import can_bound
 from actors.connection_permissions import EVERYTHING
 from actors.peer_public_key_search import PeerKeys
+from actors.sockets import received_bytes
 from actors.worker_transport import WorkerTransport
 from tests.actors.keyed_world import KeyedService, KeyedWorld, ListGuard, new_pair
 from tests.actors.proxy import Proxy
@@ -601,3 +603,17 @@ def test_a_network_in_memory_has_keys_too():
     client.send(b"again")
     system.turn()
     assert actor.payloads()[2:] == [b"\0a"]
+
+
+@pytest.mark.skipif(not can_bound(ANY), reason="only Linux tells what has arrived")
+def test_what_is_read_of_an_encrypted_connection_is_counted_as_it_was_on_the_wire(world):
+    """Otherwise the difference would add up, and a busy client would be cut."""
+    service = KeyedService(world, ANY, ANY)
+    client = world.connect(zmq.DEALER, service.client, world.new_user(7))
+    for _ in range(200):
+        client.send(bytes(300))
+        client.send_multipart([b"proxy", b"", bytes(300)])
+    pump([service.system], lambda: len(service.actor.frames()) == 400)
+    [(descriptor, inflow)] = service.transport._ports["client"].backlog.inflows.items()
+    handshake_bytes = 1000
+    assert inflow.read_bytes + handshake_bytes > received_bytes(descriptor) > 0.9 * inflow.read_bytes
