@@ -74,7 +74,7 @@ class BadRequest(NotApplied, RequestFailed):
 
 
 class DoubtfulTime(BadRequest):
-    """A clock of the cluster was wrong around that time. The state of that time is that of one of the
+    """A clock was wrong around that time, or a restore has lost it. What is known of that time is one of the
     revisions from `first_revision` to `last_revision`."""
 
     __slots__ = ("first_revision", "last_revision")

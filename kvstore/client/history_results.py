@@ -6,6 +6,7 @@ May know: how stamps and rows are encoded. A decoder raises MalformedFrame if it
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
@@ -146,6 +147,22 @@ class Skipped(NamedTuple):
         return _CODES.get(self.reason, "other")
 
 
+@dataclass
+class Written:
+    """How far a plan has come. A key that is deleted again looks untouched, so only a note protects it."""
+
+    keys: set[bytes] = field(default_factory=set)  # of the pieces that were carried out
+    sent: list[bytes] = field(default_factory=list)  # of the piece whose answer has not come
+    first_revision: int = 0  # of the store after the first piece; 0: not known
+
+    def note(self, keys: list[bytes], revision: int | None) -> None:
+        """`revision` is None before a piece is sent. Then it is the store's, or 0 if that is unknown."""
+        self.sent = keys if revision is None else []
+        if revision is not None:
+            self.keys.update(keys)
+            self.first_revision = self.first_revision or revision
+
+
 class Plan(NamedTuple):
     """The writes that take something back. In `changes`, `before` is the key now, and `after` as wanted.
 
@@ -153,6 +170,9 @@ class Plan(NamedTuple):
     `revision` is the one to undo or to go back to, and `stamp` that of the revision to undo. `unseen` counts
     its keys that the user may not read, or that are no longer known: they stay as they are. `source` is the
     oldest revision that a repeated plan has to read, or 0 if it needs no history.
+
+    `pieces` are the revisions that an undo takes back, if they are several. A `warning` says that the change
+    may have further pieces. In `written`, apply() notes what it must not write again.
     """
 
     changes: list[KeyChange]
@@ -163,6 +183,9 @@ class Plan(NamedTuple):
     unseen: int = 0
     message: str = ""
     source: int = 0
+    pieces: tuple[int, ...] = ()
+    warning: str = ""
+    written: Written | None = None
 
 
 class Applied(NamedTuple):

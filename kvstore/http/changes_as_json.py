@@ -14,6 +14,8 @@ from starlette.routing import Route
 
 from kvstore.client import AsyncClient, Compacted, PermissionDenied, Right
 from kvstore.client.history import job_keys
+from kvstore.client.history.log import log_steps
+from kvstore.client.history.spans import Keys
 from kvstore.client.history_results import KeyChange, LogEntry
 from kvstore.client.ops.tree import tree_path
 from kvstore.http.answers import Found
@@ -24,6 +26,7 @@ from kvstore.http.store_as_json import Question, places_of, route, text_of, told
 PAGE_REVISIONS: Final = 25
 SEARCHED_REVISIONS: Final = 2000  # for one answer that leaves some out
 MAX_JOBS: Final = 500  # that one answer looks up
+PAGE_KEYS: Final = 10_000  # after so many changes, a page ends with the next whole revision
 SHOWN_KEYS: Final = 20  # of one revision
 
 
@@ -48,7 +51,10 @@ async def _changes(
     # Most lists fill their page at once, and are read again every few seconds.
     for limit in (PAGE_REVISIONS, SEARCHED_REVISIONS):
         try:
-            log = await reader.history.log(path, until=until or None, user=author, limit=limit, values=False)
+            steps = log_steps(
+                Keys(path, "tree"), None, until or None, author, limit, values=False, most_rows=PAGE_KEYS
+            )
+            log = await reader.run(steps)
         except PermissionDenied as error:
             if path or not (places := await places_of(client, user, rights, reading)):
                 raise
@@ -62,7 +68,7 @@ async def _changes(
                 entries.append(shown)
             if len(entries) == PAGE_REVISIONS:
                 break
-        if len(entries) == PAGE_REVISIONS or not log.more:
+        if len(entries) == PAGE_REVISIONS or not log.more or len(log.entries) < limit:
             break
     return {
         "entries": [*map(_entry, entries)],
@@ -83,7 +89,7 @@ class Routine:
     async def has(self, entry: LogEntry) -> bool:
         if entry.stamp and entry.stamp.cause != "write":
             return True
-        if entry.stamp and entry.stamp.message:  # somebody had something to say
+        if entry.stamp and (entry.stamp.message or entry.stamp.piece):  # somebody had something to say
             return False
         lasting = [each for each in entry.changes if each.kind != "deleted"]
         queued = job_keys.of_queues(lasting) | job_keys.moved_by_workers(entry.changes)
@@ -118,4 +124,5 @@ def _entry(entry: LogEntry) -> Found:
         "keys": [[text_of(change.key), change.kind] for change in entry.changes[:SHOWN_KEYS]],
         "count": len(entry.changes),
         "is_whole": entry.is_whole,
+        **({"piece": str(entry.stamp.piece)} if entry.stamp and entry.stamp.piece else {}),
     }

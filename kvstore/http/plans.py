@@ -7,7 +7,8 @@ one that was shown. The client then writes each key only if it is still as the p
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -21,6 +22,7 @@ from kvstore.client import (
     TxnResult,
 )
 from kvstore.client.history.methods import AsyncHistory, History
+from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
 from kvstore.client.history_results import Skipped
 from kvstore.client.ops.call import Call, each_call
@@ -29,41 +31,58 @@ from kvstore.http.answers import Action, Found, Given, Refusal
 from kvstore.http.past_reader import when_of
 from kvstore.http.store_as_json import VALUE_BYTES, beginning_of, text_of, told
 
-MAX_KEYS: Final = 2000  # of a plan, all of which are shown
-MAX_READ_KEYS: Final = 50_000  # to make a plan
+MAX_KEYS: Final = 150_000  # of a plan
+SHOWN_KEYS: Final = 2000  # of its changes, and of the keys that it leaves out
+MAX_READ_KEYS: Final = 600_000  # to make a plan
+LARGE_READ_KEYS: Final = 50_000  # only one request at a time may read more
 MAX_READ_BYTES: Final = 64 << 20
 SHOWN_BYTES: Final = 1 << 20  # of all values before a plan, and as many of those after it
 _TOO_LARGE: Final = "this is too much for the web UI: use `assent del`, `assent undo` or `assent revert`"
 
 
 def plan_actions(client: AsyncClient) -> dict[str, Action]:
-    return {"plan": partial(_show, client), "plan/apply": partial(_apply, client)}
+    large: set[object] = set()  # the request that has a large plan, if there is one
+
+    async def act(action: Callable[..., Awaitable[Found]], given: Given) -> Found:
+        request = object()
+
+        def grow() -> None:
+            if large - {request}:
+                raise Refusal(503, "busy", "another large plan is under way: try again in a minute")
+            large.add(request)
+
+        try:
+            return await action(client, given, _bounded_history(client, grow))
+        finally:
+            large.discard(request)
+
+    return {"plan": partial(act, _show), "plan/apply": partial(act, _apply)}
 
 
-async def _show(client: AsyncClient, given: Given) -> Found:
-    plan = await _plan(client, given)
+async def _show(client: AsyncClient, given: Given, history: AsyncHistory) -> Found:
+    plan = await _plan(client, history, given)
     try:
         await client.history.check(plan)
     except QuotaExceeded as error:
         return _described(plan) | {"refusal": str(error)}
-    except PermissionDenied:  # the page names the keys that its user may only read
-        pass
+    except PermissionDenied as error:
+        if len(plan.changes) > SHOWN_KEYS:  # otherwise the page names the keys that its user may only read
+            return _described(plan) | {"refusal": str(error)}
     return _described(plan)
 
 
-async def _apply(client: AsyncClient, given: Given) -> Found:
+async def _apply(client: AsyncClient, given: Given, history: AsyncHistory) -> Found:
     digest, message = given.get("digest", str), given.get("message", str, "")
-    plan = await _plan(client, given)
+    plan = await _plan(client, history, given)
     if _digest(plan) != digest:
         text = "keys have changed since this plan was made, so nothing was written"
         raise Refusal(409, "plan_changed", text, plan=_described(plan))
     applied = await client.history.apply(plan, message=message or None)
-    return {"revisions": applied.revisions, "done": len(applied.done), "skipped": _skipped(applied.skipped)}
+    return {"revisions": applied.revisions, "done": len(applied.done), **_skipped(applied.skipped)}
 
 
-async def _plan(client: AsyncClient, given: Given) -> Plan:
-    action, history = given.get("action", str), _bounded_history(client)
-    jobs = given.get("jobs", bool, False)
+async def _plan(client: AsyncClient, history: AsyncHistory, given: Given) -> Plan:
+    action, jobs = given.get("action", str), given.get("jobs", bool, False)
     if action == "undo":
         plan = await history.plan_undo(
             given.get("revision", int), force=given.get("force", bool, False), jobs=jobs
@@ -79,7 +98,10 @@ async def _plan(client: AsyncClient, given: Given) -> Plan:
         raise ValueError("action: expected delete, undo or revert")
     if len(plan.changes) + len(plan.skipped) > MAX_KEYS:
         raise ValueError(f"the plan has more than {MAX_KEYS} keys; {_TOO_LARGE}")
-    return plan
+    bound, kept = (await client.status()).history_limit_bytes, await client.history.kept()
+    replaced = ((each.key, each.before and each.before.value) for each in plan.changes)
+    warnings = plan.warning, why_too_large(bound, kept, replaced)
+    return plan._replace(warning=". Also, ".join(filter(None, warnings)))
 
 
 def _keys(given: Given) -> tuple[bytes, Match]:
@@ -91,7 +113,7 @@ def _keys(given: Given) -> tuple[bytes, Match]:
     return path, "key" if match == "key" else "tree"
 
 
-def _bounded_history(client: AsyncClient) -> AsyncHistory:
+def _bounded_history(client: AsyncClient, grow: Callable[[], None]) -> AsyncHistory:
     """A plan holds all that it reads, and a path may be larger than this process's memory."""
     keys = size_bytes = 0
 
@@ -102,6 +124,8 @@ def _bounded_history(client: AsyncClient) -> AsyncHistory:
             keys, size_bytes = keys + 1, size_bytes + len(record.key) + len(record.value)
         if keys > MAX_READ_KEYS or size_bytes > MAX_READ_BYTES:
             raise ValueError(_TOO_LARGE)
+        if keys > LARGE_READ_KEYS:
+            grow()
         return result
 
     return History(lambda steps, _: client.lowlevel.run(each_call(steps, counted)), client.lowlevel.unchecked)
@@ -129,7 +153,7 @@ def _digest(plan: Plan) -> str:
 
 
 def _described(plan: Plan) -> Found:
-    most_bytes = min(VALUE_BYTES, SHOWN_BYTES // max(1, len(plan.changes)))
+    most_bytes = min(VALUE_BYTES, SHOWN_BYTES // max(1, min(len(plan.changes), SHOWN_KEYS)))
     changes = [
         {
             "key": text_of(key),
@@ -139,17 +163,24 @@ def _described(plan: Plan) -> Found:
             "is_cut": any(len(each.value) > most_bytes for each in (before, after) if each),
             **told(plan.last_changes.get(key)),
         }
-        for key, before, after, kind, _ in plan.changes
+        for key, before, after, kind, _ in plan.changes[:SHOWN_KEYS]
     ]
     return {
         "digest": _digest(plan),
         "message": plan.message,
         "revision": plan.revision,
         "changes": changes,
-        "skipped": _skipped(plan.skipped),
+        "counts": Counter(change.kind for change in plan.changes),
+        "pieces": len(plan.pieces),
+        "warning": plan.warning,
+        **_skipped(plan.skipped),
         "unseen": plan.unseen,
     }
 
 
-def _skipped(skipped: list[Skipped]) -> list[Found]:
-    return [{"key": text_of(each.key), "reason": each.reason, "code": each.code} for each in skipped]
+def _skipped(skipped: list[Skipped]) -> Found:
+    shown = [
+        {"key": text_of(each.key), "reason": each.reason, "code": each.code} for each in skipped[:SHOWN_KEYS]
+    ]
+    more = Counter(each.code for each in skipped[SHOWN_KEYS:])
+    return {"skipped": shown, "more_skipped": more} if more else {"skipped": shown}

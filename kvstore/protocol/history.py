@@ -31,6 +31,8 @@ BY_REVOKE: Final = 2  # the author ended a lease
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 _STEP: Final = INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, 0, 0, 0))[:2]
 
+LOST_TEXT: Final = "a restore has lost"  # after DOUBT_TEXT, for a time between a backup and its restore
+
 
 class Author(NamedTuple):
     """Who made a revision, and why. Nobody checks `client`, `host` and `message`."""

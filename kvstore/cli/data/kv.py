@@ -390,10 +390,11 @@ def key_bytes(text: str) -> bytes:
     return key
 
 
-def path_bytes(client: Client, text: str) -> bytes:
+def path_bytes(client: Client, text: str, since: int | datetime | None = None) -> bytes:
     """The bytes of a path, which may be written without its first slash. Raises BadKey.
 
     Refuses a path without that slash if keys also exist under that spelling, because it would be ambiguous.
+    Whoever reads the past gives `since`, and then the keys that were deleted from that moment on count, too.
     """
     path = key_bytes(text)
     name = path.strip(SEPARATOR)
@@ -404,6 +405,14 @@ def path_bytes(client: Client, text: str) -> bytes:
         is_ambiguous = client.get(name) is not None
     with suppress(PermissionDenied):
         is_ambiguous = is_ambiguous or bool(client.range(*below(name), limit=1, keys_only=True).items)
+    if since and not is_ambiguous:
+        from kvstore.client.history.log import spelling_steps
+        from kvstore.client.ops.paths import AmbiguousPath, bare_name
+
+        try:
+            client.lowlevel.run(spelling_steps(bare_name(path), since))
+        except AmbiguousPath:
+            is_ambiguous = True
     if is_ambiguous:
         import shlex
 

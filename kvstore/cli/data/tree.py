@@ -33,7 +33,7 @@ def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | N
     children: list[Child] = []
     last, more = b"", True
     with invocation.client() as client, Progress("reading names"), explained():
-        root = path_bytes(client, path)
+        root = path_bytes(client, path, revision + 1 if revision else at)
         revision = revision_of(client, revision, at, root)
         past = client.history.as_of(revision, root) if revision else None
         while more:
@@ -66,7 +66,7 @@ def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | N
 def tree(invocation: Invocation, path: str, values: bool, revision: int | None, at: datetime | None) -> None:
     """Show everything below PATH, with one level of indentation for each slash."""
     with invocation.client() as client, Progress("reading keys"), explained():
-        root = normal_path(path_bytes(client, path))
+        root = normal_path(path_bytes(client, path, revision + 1 if revision else at))
         revision = revision_of(client, revision, at, root)
         source = client.history.as_of(revision, root) if revision else client
         records = list(source.walk(root, keys_only=not values))

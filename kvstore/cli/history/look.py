@@ -16,6 +16,7 @@ from kvstore.cli.options import Invocation
 from kvstore.cli.params import NOT_NEGATIVE
 from kvstore.cli.progress import Progress
 from kvstore.cli.times import format_time
+from kvstore.client.history.log import after
 from kvstore.protocol.key_paths import SEPARATOR, is_at_or_below, normal_path
 
 if TYPE_CHECKING:
@@ -27,11 +28,13 @@ _KEYS_ON_TERMINAL: Final = (
 PREFIX = click.option("--prefix", is_flag=True, help="Take all keys that begin with PATH, as it is written.")
 
 
-def keys_of(client: Client, path: str, prefix: bool) -> tuple[bytes, Literal["tree", "prefix"]]:
-    """Returns the `path` and `match` of the client's methods."""
+def keys_of(
+    client: Client, path: str, prefix: bool, since: int | datetime | None
+) -> tuple[bytes, Literal["tree", "prefix"]]:
+    """Returns the `path` and `match` of the client's methods, for the changes from `since` on."""
     if prefix:
         return key_bytes(path), "prefix"
-    return normal_path(path_bytes(client, path)) or SEPARATOR, "tree"
+    return normal_path(path_bytes(client, path, since or 1)) or SEPARATOR, "tree"
 
 
 @click.command("log")
@@ -63,7 +66,7 @@ def log(
     Example: assent log /app --since '2h ago' --patch
     """
     with invocation.client() as client, Progress("reading the history"):
-        root, match = keys_of(client, path, prefix)
+        root, match = keys_of(client, path, prefix, since)
         found = client.history.log(
             root, match=match, since=since, until=until, user=user, limit=limit, values=patch
         )
@@ -90,6 +93,8 @@ def _write_entry(entry: LogEntry, patch: bool) -> None:
     show.write(f"revision {entry.revision}  {show.when_and_who(entry.stamp)}", "yellow")
     if entry.stamp and entry.stamp.message:
         show.write(f"  message: {entry.stamp.message}")
+    if entry.stamp and entry.stamp.piece:
+        show.write(f"  {entry.stamp.piece}: an undo takes back all its pieces")
     is_cut = sys.stdout.isatty() and not patch and len(entry.changes) > _KEYS_ON_TERMINAL + 1
     for change in entry.changes[: _KEYS_ON_TERMINAL if is_cut else None]:
         show.write_change(change, values=patch)
@@ -106,6 +111,7 @@ def _write_table(entries: list[LogEntry], patch: bool) -> None:
         when, who, why = (
             (format_time(stamp.time), show.author(stamp), stamp.message) if stamp else ("-", "-", "")
         )
+        why = stamp.piece.behind(why) if stamp and stamp.piece else why
         for change in changes:
             values = [show.cell(change.before), show.cell(change.after)] if patch else []
             rows.append([str(revision), when, who, change.kind, change.key, *values, why])
@@ -150,6 +156,6 @@ def diff(
     Example: assent diff /app --from '2h ago'
     """
     with invocation.client() as client, Progress("comparing"), explained():
-        root, match = keys_of(client, path, prefix)
+        root, match = keys_of(client, path, prefix, after(start))
         changes = client.history.diff(root, start, end, match=match)
     show.write_difference(invocation, changes)

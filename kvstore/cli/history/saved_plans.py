@@ -1,7 +1,8 @@
 """Plans of several revisions, each saved in a private file from before its first write until it is done.
 
 The writes of a plan can push its source out of the history. The nodes hold that source only for a while, and
-those of version 0.3 not at all. With the file, the same command finishes the plan at any later time.
+those of version 0.3 not at all. With the file, the same command finishes the plan at any later time. A
+second file beside it notes which keys are written.
 """
 
 from __future__ import annotations
@@ -16,13 +17,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli import output
+from kvstore.client.history_results import Written
 from kvstore.durable_files import durable_file, make_durable_directory
 
 if TYPE_CHECKING:
     from kvstore.client import Client, Plan
 
 FORMAT: Final = 1
-# For this long after a plan was saved, the same words for a time, such as "2h ago", mean the same moment.
+# For this long after a plan was saved or wrote a piece, the same words, such as "2h ago", mean one moment.
 SAME_WORDS_SECONDS: Final = 3600
 _NUMBERS: Final = ("revision", "unseen", "source")
 
@@ -34,6 +36,38 @@ class Saved(NamedTuple):
     title: str
     typed: str = ""
     time: str = ""
+
+
+class WrittenInFile(Written):
+    """A note is a line of JSON: the format, the revision or null, and the keys. A torn line is skipped."""
+
+    def __init__(self, plan_file: Path) -> None:
+        super().__init__()
+        self._plan_file, self._file = plan_file, plan_file.with_name(plan_file.name + ".written")
+        lines = []
+        with suppress(FileNotFoundError):
+            lines = self._file.read_bytes().splitlines()
+        for line in lines:
+            with suppress(ValueError, TypeError, RecursionError):
+                number, revision, keys = json.loads(line)
+                if number == FORMAT:
+                    super().note([*map(_bytes, keys)], None if revision is None else _typed(revision, int))
+
+    def note(self, keys: list[bytes], revision: int | None) -> None:
+        super().note(keys, revision)
+        try:
+            os.utime(self._plan_file)
+            with open(os.open(self._file, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "w") as file:
+                file.write("\n" + json.dumps([FORMAT, revision, [*map(_text, keys)]]))
+                file.flush()
+                os.fsync(file.fileno())
+        except OSError as error:
+            output.say(f"assent: the progress of the plan cannot be saved: {error}")
+
+    def forget(self) -> None:
+        self.keys, self.sent, self.first_revision = set(), [], 0
+        with suppress(OSError):
+            self._file.unlink()
 
 
 def directory() -> Path:
@@ -66,7 +100,8 @@ class SavedPlans:
         if revision not in self.revisions():
             return None
         try:
-            return decode(self.file(revision).read_bytes())
+            saved = decode(self.file(revision).read_bytes())
+            return saved._replace(plan=saved.plan._replace(written=WrittenInFile(self.file(revision))))
         except (OSError, ValueError) as error:
             output.say(f"assent: the saved plan {self.file(revision)} cannot be used: {error}")
             return None
@@ -91,6 +126,8 @@ class SavedPlans:
         }:
             return file
         make_durable_directory(file.parent, 0o700)
+        if earlier is None:  # somebody has deleted a plan, and left its notes
+            WrittenInFile(file).forget()
         with durable_file(file) as written:  # only its owner reads it
             written.write(encode(saved))
         return file

@@ -86,6 +86,8 @@ def _patch(change: KeyChange) -> Iterator[str]:
     before, after = _lines(change.before), _lines(change.after)
     if change.before is None and change.kind != "created":
         yield "  (the earlier value is no longer known)"
+    if change.before and change.after and change.before.lease != change.after.lease:
+        yield f"  (lease: {change.before.lease or 'none'} before, {change.after.lease or 'none'} after)"
     if change.before and change.after and change.before.value == change.after.value and not change.is_purged:
         yield "  (the same value again)"
     elif before != after and 2 < len(before) + len(after) <= 2 * _MAX_COMPARED_LINES and before and after:
@@ -117,4 +119,5 @@ def change_json(change: KeyChange, *, values: bool) -> dict[str, object]:
 def stamp_json(stamp: Stamp | None) -> dict[str, object] | None:
     if stamp is None:
         return None
-    return stamp._asdict() | {"time": stamp.time.isoformat(timespec="milliseconds"), "author": stamp.author}
+    shown = stamp._asdict() | {"time": stamp.time.isoformat(timespec="milliseconds"), "author": stamp.author}
+    return shown | {"piece": stamp.piece._asdict()} if stamp.piece else shown

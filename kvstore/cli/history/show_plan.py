@@ -19,10 +19,11 @@ _HINTS: Final = {
 
 def write_plan(plan: Plan, title: str, values: bool) -> None:
     """Groups the keys by their last change, the newest last, so that it stands next to the question."""
+    pieces = set(plan.pieces)
 
     def last(key: bytes) -> str:
         stamp = plan.last_changes.get(key)
-        if stamp == plan.stamp:
+        if stamp == plan.stamp or (stamp and stamp.revision in pieces):
             return ""
         return f"revision {stamp.revision}  {show.when_and_who(stamp)}" if stamp else "an unknown revision"
 
@@ -33,6 +34,10 @@ def write_plan(plan: Plan, title: str, values: bool) -> None:
     show.write(title, "yellow")
     if plan.stamp and plan.stamp.message:
         show.write(f"  message: {plan.stamp.message}")
+    if pieces:
+        show.write(
+            f"  with all {len(pieces)} pieces of its change, in revisions {min(pieces)} to {max(pieces)}"
+        )
     by_age = sorted(plan.changes, key=lambda change: (bool(last(change.key)), age(change)))
     for heading, changes in groupby(by_age, lambda change: last(change.key)):
         if heading:
@@ -73,6 +78,8 @@ def as_json(plan: Plan, applied: Applied | None, values: bool) -> dict[str, obje
             for each in skipped
         ],
         "unseen": plan.unseen,
+        **({"pieces": plan.pieces} if plan.pieces else {}),
+        **({"warning": plan.warning} if plan.warning else {}),
         "done": [output.json_bytes(key) for key in applied.done] if applied else [],
         "revisions": applied.revisions if applied else [],
     }

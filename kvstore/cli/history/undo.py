@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,20 +18,26 @@ from kvstore.cli.admin.wal import BACKUP
 from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.history import show, show_plan
 from kvstore.cli.history.look import PREFIX, keys_of
-from kvstore.cli.history.saved_plans import Saved, SavedPlans
+from kvstore.cli.history.saved_plans import Saved, SavedPlans, WrittenInFile
 from kvstore.cli.moments import MESSAGE, Moment, explained
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
 from kvstore.cli.times import format_time
-from kvstore.client.history.undo import revisions_of
+from kvstore.client.history import job_keys
+from kvstore.client.history.log import after
+from kvstore.client.history.past import records_steps
+from kvstore.client.history.reach import why_short_lived
+from kvstore.client.history.spans import Keys
+from kvstore.client.history.spans import keys_of as keys_of_path
+from kvstore.client.history.undo import revisions_of, settle_steps, without_written
+from kvstore.client.history_results import CHANGED_SINCE, JOB, LEASED, Skipped, change_of
 from kvstore.errors import AssentError, Compacted, PermissionDenied, QuotaExceeded
 from kvstore.protocol import prefix_range, range_body, split_results
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 
 if TYPE_CHECKING:
     from kvstore.client import Applied, Client, KeyValue, Plan
-    from kvstore.client.history.spans import Match
     from kvstore.state_machine.state_machine import StoreMachine
 
 
@@ -68,9 +74,9 @@ def _consent(command: Callable[..., None]) -> Callable[..., None]:
 def undo(ctx: click.Context, /, revision: int, force: bool, jobs: bool, **consent: Any) -> None:
     """Take back the change with the revision REV, which `assent log` shows.
 
-    Each key that REV changed gets its earlier value. Keys that were changed again since, keys of leases and
-    the state of jobs are left out and named. The command shows its plan and asks. If it is interrupted,
-    repeat it.
+    Each key that REV changed gets its earlier value. If REV is a piece of a larger command, all its pieces
+    are taken back. Keys that were changed again since, keys of leases and the state of jobs are left out and
+    named. The command shows its plan and asks. If it is interrupted, repeat it.
 
     The undo is a new change, which can be undone in turn.
     """
@@ -87,11 +93,20 @@ def _undo_plan(client: Client, earlier: Saved | None, revision: int, *, force: b
     try:
         plan = client.history.plan_undo(revision, force=force, jobs=jobs)
         if earlier is None or _unknown(plan) <= _unknown(earlier.plan):
+            plan = plan if force else _going_on(client, plan, earlier)
             return Saved(plan, f"undo revision {revision}  {show.when_and_who(plan.stamp)}")
     except Compacted:
         if earlier is None:
             raise
     return _rest(client, earlier, force=force)
+
+
+def _going_on(client: Client, plan: Plan, earlier: Saved | None) -> Plan:
+    """Returns a new plan without the keys that an earlier attempt has written."""
+    if earlier is None:
+        return plan
+    client.lowlevel.run(settle_steps(earlier.plan))
+    return without_written(plan._replace(written=earlier.plan.written))
 
 
 def _unknown(plan: Plan) -> int:
@@ -105,6 +120,27 @@ def _rest(client: Client, earlier: Saved, *, force: bool) -> Saved:
 
 def _saved_plans(ctx: click.Context, client: Client, subject: bytes) -> SavedPlans:
     return SavedPlans(client, ctx.obj.keys.name if ctx.obj.keys else "", subject)
+
+
+class _Source(NamedTuple):
+    """Where a revert takes its keys from: a backup, an archive, or with no `backup` the history."""
+
+    backup: Path | str | None
+    key_file: str
+    is_archive: bool
+
+    @property
+    def name(self) -> str:
+        """Is the same in each working directory."""
+        return (
+            os.path.abspath(self.backup) if self.backup and os.path.exists(self.backup) else str(self.backup)
+        )
+
+    def words(self, revision: int) -> list[str]:
+        if self.backup is None:
+            return ["--to", str(revision)]
+        key = ["--encryption-key", self.key_file] if self.key_file else []
+        return ["--from", str(self.backup), *key, *(["--to", str(revision)] * self.is_archive)]
 
 
 def _flags(**given: bool) -> list[str]:
@@ -153,44 +189,81 @@ def revert(
         raise exit_codes.BadKey("bad key: the path is empty. For the root, write /")
     with ctx.obj.client() as client:
         with explained():
-            root, match = keys_of(client, path, prefix)
-        if backup is None:
-            assert when is not None
-            repair = _revert_plan(ctx, client, root, match, when, jobs=jobs)
-        else:
-            machine, goal = store_in(backup, when, key_file, lambda: _present_revision(client, root))
-            with Progress("making a plan"), explained():
-                records = _records_in(machine, root, prefix)
-                plan = client.history.plan_restore(root, records, match=match, jobs=jobs)
-            repair = _Repair(Saved(plan, f"revert {os.fsdecode(root)} to {goal}"))
+            root, match = keys_of(client, path, prefix, after(when) if when and not backup else None)
+        source = _Source(backup, key_file, is_archive=place is not None)
+        repair = _revert_plan(ctx, client, Keys(root, match), source, when, jobs=jobs)
         _carry_out(ctx, client, repair._replace(must_be_whole=True), Consent(**consent))
 
 
 def _revert_plan(
-    ctx: click.Context, client: Client, root: bytes, match: Match, when: int | datetime, *, jobs: bool
+    ctx: click.Context,
+    client: Client,
+    keys: Keys,
+    source: _Source,
+    when: int | datetime | None,
+    *,
+    jobs: bool,
 ) -> _Repair:
     def command(revision: int) -> str:
-        flags = _flags(prefix=match == "prefix", jobs=jobs)
-        return shlex.join(["assent", "revert", os.fsdecode(root), "--to", str(revision), *flags])
+        flags = _flags(prefix=keys.match == "prefix", jobs=jobs)
+        return shlex.join(["assent", "revert", os.fsdecode(keys.name), *source.words(revision), *flags])
 
-    plans = _saved_plans(ctx, client, b"revert %s %s" % (match.encode(), root))
-    typed, time = ctx.meta["assent.typed_moment"], when.isoformat() if isinstance(when, datetime) else ""
+    subject = b"revert %s %s" % (keys.match.encode(), keys.name)
+    plans = _saved_plans(ctx, client, subject + (b"\0" + os.fsencode(source.name) if source.backup else b""))
+    # Without --to, an archive stands for its newest moment, which moves on as well.
+    moment = datetime.now(UTC) if when is None and source.is_archive else when
+    typed = ctx.meta.get("assent.typed_moment", "the newest moment")
+    time = moment.isoformat() if isinstance(moment, datetime) else ""
     if time and (meant := plans.revision_meant(typed, time)):
         output.say(f"This finishes the revert that was interrupted, for which {typed!r} was revision {meant}")
         when = meant
-    earlier = None if isinstance(when, datetime) else plans.load(when)
-    with Progress("making a plan"), explained():
-        try:
-            plan = client.history.plan_revert(root, when, match=match, jobs=jobs)
-            then = f", as of {format_time(when)}" if isinstance(when, datetime) else ""
-            saved = Saved(plan, f"revert {os.fsdecode(root)} to revision {plan.revision}{then}", typed, time)
-        except Compacted:
-            if earlier is None:
-                _name_unfinished(plans, command, 0)
-                raise
-            saved = _rest(client, earlier, force=True)
+    try:
+        plan, goal = _plan_from(client, keys, source, when, jobs=jobs)
+        saved = Saved(plan, f"revert {os.fsdecode(keys.name)} to {goal}", typed, time)
+        earlier = plans.load(plan.revision)
+    except Compacted:
+        if not isinstance(when, int) or (earlier := plans.load(when)) is None:
+            _name_unfinished(plans, command, 0)
+            raise
+        saved = _rest(client, earlier, force=True)
+        saved = saved._replace(plan=_with_newer_keys(client, keys, saved.plan, earlier.plan))
     _name_unfinished(plans, command, saved.plan.revision)
+    saved = saved._replace(plan=_going_on(client, saved.plan, earlier))
     return _Repair(saved, plans, command(saved.plan.revision))
+
+
+def _plan_from(
+    client: Client, keys: Keys, source: _Source, when: int | datetime | None, *, jobs: bool
+) -> tuple[Plan, str]:
+    """Returns the plan, and its goal in words."""
+    root, match = keys
+    if source.backup is None:
+        assert when is not None
+        with Progress("making a plan"), explained():
+            plan = client.history.plan_revert(root, when, match=match, jobs=jobs)
+        then = f", as of {format_time(when)}" if isinstance(when, datetime) else ""
+        return plan, f"revision {plan.revision}{then}"
+    machine, goal = store_in(source.backup, when, source.key_file, lambda: _present_revision(client, root))
+    with Progress("making a plan"), explained():
+        records = _records_in(machine, root, match == "prefix")
+        plan = client.history.plan_restore(root, records, match=match, jobs=jobs)
+    return plan._replace(revision=machine.revision), goal
+
+
+def _with_newer_keys(client: Client, keys: Keys, rest: Plan, saved: Plan) -> Plan:
+    """Names the keys outside a saved plan that were written after it began. Their earlier state is gone."""
+    if saved.written is None or not (began := saved.written.first_revision):
+        return rest
+    known = saved.written.keys | {each.key for each in saved.changes} | {each.key for each in saved.skipped}
+    present = client.lowlevel.run(records_steps(keys_of_path(*keys), 0, keys_only=True))
+    newer = [each for each in present if each.mod_revision > began and each.key not in known]
+    of_jobs = job_keys.of_queues(change_of(each.key, None, each) for each in newer)
+    of_jobs |= {each.key for each in newer if job_keys.state_key(each.key)}
+    late = [
+        Skipped(each.key, LEASED if each.lease else JOB if each.key in of_jobs else CHANGED_SINCE)
+        for each in newer
+    ]
+    return rest._replace(skipped=sorted([*rest.skipped, *late]))
 
 
 def _name_unfinished(plans: SavedPlans, command: Callable[[int], str], own_revision: int) -> None:
@@ -223,12 +296,11 @@ def _records_in(machine: StoreMachine, root: bytes, is_prefix: bool) -> list[Key
 
 
 class _Repair(NamedTuple):
-    """A plan with its title. Where its source is the history, it has a `command` that finishes it, and the
-    place where it is saved."""
+    """A plan with its title, the place where it is saved, and the `command` that finishes it."""
 
     saved: Saved
-    plans: SavedPlans | None = None
-    command: str = ""
+    plans: SavedPlans
+    command: str
     must_be_whole: bool = False  # its purpose is a state, so a value that cannot come back is a failure
 
 
@@ -239,6 +311,10 @@ def _carry_out(ctx: click.Context, client: Client, repair: _Repair, consent: Con
     values = consent.dry_run or not consent.yes
     if not is_json:
         show_plan.write_plan(plan, repair.saved.title, values)
+    output.flush()
+    replaced = ((each.key, each.before and each.before.value) for each in plan.changes)
+    for warning in filter(None, (plan.warning, plan.changes and why_short_lived(client, replaced))):
+        output.say(f"assent: {warning}")
     applied, code = None, exit_codes.OK
     if plan.changes and values:
         _check(client, plan, will_ask=not (consent.dry_run or is_json) and has_terminal())
@@ -290,13 +366,15 @@ def _ask(*, may_ask: bool) -> int:
 
 def _apply(client: Client, repair: _Repair, message: str) -> Applied:
     plan, plans = repair.saved.plan, repair.plans
-    if plans is not None and (count := len(revisions_of(plan))) > 1:
+    if (count := len(revisions_of(plan))) > 1:
         output.flush()
         output.say(f"This plan takes {count} revisions. If it is interrupted, `{repair.command}` finishes it")
         try:
             output.say(f"Until then it is saved, with its values, in {plans.save(repair.saved)}")
         except OSError as error:
             output.say(f"assent: the plan cannot be saved: {error}. XDG_STATE_HOME names another folder")
+    if is_saved := plan.revision in plans.revisions():
+        plan = _noting_in(plans.file(plan.revision), plan)
     try:
         with Progress("writing"):
             applied = client.history.apply(plan, message=message or None)
@@ -304,9 +382,22 @@ def _apply(client: Client, repair: _Repair, message: str) -> Applied:
         for note in getattr(error, "__notes__", ()):
             output.say(f"assent: {note}")
         raise
-    if plans is not None and plan.revision in plans.revisions():
+    if is_saved:
         _forget(plans, plan.revision, applied)
+        if repair.must_be_whole and isinstance(plan.written, WrittenInFile):
+            plan.written.forget()  # this revert is over, and the next one may take all keys again
     return applied
+
+
+def _noting_in(file: Path, plan: Plan) -> Plan:
+    """Lets a plan note its progress beside its file. The keys that it still has are to be written."""
+    try:
+        written = WrittenInFile(file)
+    except OSError:  # loading the plan has said so
+        return plan
+    written.keys.difference_update(change.key for change in plan.changes)
+    written.sent = []
+    return plan._replace(written=written)
 
 
 def _forget(plans: SavedPlans, revision: int, applied: Applied) -> None:

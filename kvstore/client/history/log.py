@@ -10,7 +10,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from kvstore.client.history.past import moment_steps
+from kvstore.client.history.past import Moment, moment_steps
 from kvstore.client.history.spans import Keys, When, milliseconds
 from kvstore.client.history.stamps import read_steps
 from kvstore.client.history_results import (
@@ -23,10 +23,11 @@ from kvstore.client.history_results import (
     decode_stamp,
     fields,
 )
+from kvstore.client.ops.paths import AmbiguousPath
 from kvstore.client.steps import Steps
-from kvstore.errors import PermissionDenied
+from kvstore.errors import DoubtfulTime, PermissionDenied
 from kvstore.protocol import history
-from kvstore.protocol_codes import KEYS_ONLY, MAX_KEY_BYTES
+from kvstore.protocol_codes import KEYS_ONLY, MAX_INTEGER, MAX_KEY_BYTES
 
 _KEYS_FOR_A_PAGE: Final = 32  # a page of the log takes about as long as this many questions about one key
 
@@ -57,19 +58,31 @@ def _decode_revision(result: list[Any]) -> Revision:
 
 
 def log_steps(
-    keys: Keys, since: When | None, until: When | None, user: str, limit: int, *, values: bool
+    keys: Keys,
+    since: When | None,
+    until: When | None,
+    user: str,
+    limit: int,
+    *,
+    values: bool,
+    most_rows: int = 0,
 ) -> Steps[Log]:
-    """Leaves out the own key of a path if the user may read only the keys below it."""
+    """Leaves out the own key of a path if the user may read only the keys below it.
+
+    After `most_rows` changes, the log ends with the next whole revision.
+    """
     try:
-        return (yield from _log_steps(keys, since, until, user, limit, values=values))
+        return (yield from _log_steps(keys, since, until, user, limit, values, most_rows))
     except PermissionDenied:
         if keys.match != "tree" or not 0 < len(keys.name) < MAX_KEY_BYTES:
             raise
-    return (yield from _log_steps(Keys(keys.name + b"/", "prefix"), since, until, user, limit, values=values))
+    return (
+        yield from _log_steps(Keys(keys.name + b"/", "prefix"), since, until, user, limit, values, most_rows)
+    )
 
 
 def _log_steps(
-    keys: Keys, since: When | None, until: When | None, user: str, limit: int, *, values: bool
+    keys: Keys, since: When | None, until: When | None, user: str, limit: int, values: bool, most_rows: int
 ) -> Steps[Log]:
     key, end, flags = keys.logged
     body = partial(
@@ -85,11 +98,11 @@ def _log_steps(
     newest = until if isinstance(until, int) else 0
     floor_time = None
     with suppress(PermissionDenied):  # the right to read some keys is no right to read their path
-        found, floor, floor_time = yield from moment_steps(keys, milliseconds(latest) if latest else 0)
+        found, floor, floor_time = yield from _end_steps(keys, latest)
         newest = (found or floor) if latest else newest
     entries: list[LogEntry] = []
     cursor: tuple[int, bytes] | None = (newest, b"")
-    floor = revision = 0
+    floor = revision = rows = 0
     # A page may end within a revision. So only the beginning of another one shows that the last is complete.
     while cursor is not None and not 0 < limit < len(entries):
         wanted = limit and limit + 1 - len(entries) + bool(cursor[1])
@@ -97,8 +110,21 @@ def _log_steps(
         page = yield from page_steps(asked)
         cursor, floor, revision = page.next, max(floor, page.floor), revision or page.revision
         _add(entries, page, latest)
+        rows += len(page.rows)
+        if 0 < most_rows < rows and 1 < len(entries) <= limit:
+            limit = len(entries) - 1
     shown = [each._replace(is_whole=each.revision > floor) for each in entries[: limit or None]]
     return Log(shown, len(shown) < len(entries), floor, floor_time, revision)
+
+
+def _end_steps(keys: Keys, latest: datetime | None) -> Steps[Moment]:
+    """A time that a restore has lost names no keys, but it does end a log."""
+    try:
+        return (yield from moment_steps(keys, milliseconds(latest) if latest else 0))
+    except DoubtfulTime as doubt:
+        if history.LOST_TEXT not in str(doubt):
+            raise
+        return (yield from moment_steps(keys, 0))._replace(found=doubt.first_revision)
 
 
 def _add(entries: list[LogEntry], page: Page, latest: datetime | None) -> None:
@@ -111,11 +137,15 @@ def _add(entries: list[LogEntry], page: Page, latest: datetime | None) -> None:
         entries[-1].changes.append(change)
 
 
+def revision_page_steps(revision: int, from_key: bytes) -> Steps[Revision]:
+    return read_steps(history.change_body(revision, from_key), _decode_revision)
+
+
 def revision_rows_steps(revision: int) -> Steps[Revision]:
     rows: list[tuple[int, KeyChange]] = []
     while True:
         from_key = rows[-1][1].key + b"\0" if rows else b""
-        page: Revision = yield from read_steps(history.change_body(revision, from_key), _decode_revision)
+        page = yield from revision_page_steps(revision, from_key)
         rows += page.rows
         if not (page.more and page.rows):
             return page._replace(rows=rows)
@@ -126,6 +156,15 @@ def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tupl
 
     Many keys are sought in the log of their range, for as long as that is cheaper than asking for each.
     """
+    first = min(keys, default=b"")
+    if len(keys) > _KEYS_FOR_A_PAGE and max(keys).startswith(first + b"/"):
+        # With the key of a path itself, the range would reach out of a kept path, and each page be slow.
+        below = yield from _last_in_range_steps([key for key in keys if key != first], oldest)
+        return below | (yield from _last_in_range_steps([first], oldest))
+    return (yield from _last_in_range_steps(keys, oldest))
+
+
+def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:
     found: dict[bytes, tuple[int, Stamp | None]] = {}
     missing = set(keys)
 
@@ -153,3 +192,29 @@ def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tupl
         while cursor is not None and key in missing:
             cursor = (yield from look(key, b"", cursor, 1)).next
     return found
+
+
+def spelling_steps(bare: bytes, since: When | None) -> Steps[None]:
+    """Raises AmbiguousPath if a key at or below what bare_name() returned has changed from `since` on.
+
+    With the check of the present, that covers each key that has existed since then.
+    """
+    for keys in (Keys(bare, "key"), Keys(bare + b"/", "prefix")) if bare else ():
+        key, end, flags = keys.logged
+        oldest = since if isinstance(since, int) else 0
+        since_ms = milliseconds(since) if isinstance(since, datetime) else 0
+        cursor: tuple[int, bytes] | None = (0, b"")
+        with suppress(PermissionDenied):  # a user does not mean keys that it may not read
+            while cursor is not None:
+                body = history.log_body(
+                    key, end, flags | KEYS_ONLY, newest=cursor[0], oldest=oldest, since_ms=since_ms, limit=1
+                )
+                page = yield from page_steps(body)
+                if page.rows:
+                    raise AmbiguousPath(bare)
+                cursor = page.next
+
+
+def after(when: When) -> When:
+    """Returns the `since` of the changes that follow a moment."""
+    return when if isinstance(when, datetime) else min(when + 1, MAX_INTEGER)

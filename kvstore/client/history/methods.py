@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.faces import Face, OfFace, both_faces
 from kvstore.client.history import undo
-from kvstore.client.history.log import log_steps
+from kvstore.client.history.log import after, log_steps, spelling_steps
 from kvstore.client.history.past import Past, diff_steps, revision_steps
 from kvstore.client.history.purge import purge_steps
 from kvstore.client.history.spans import Keys, Match, When, check_when, keys_of
@@ -79,6 +79,13 @@ class History(OfFace[Face], Generic[Face, View]):
         bare = self._bare(path) if match == "tree" else b""
         return checked(check(bare), steps)
 
+    def _in_past(
+        self, path: str | bytes, match: Match, since: When | None, steps: Steps[_Result]
+    ) -> Steps[_Result]:
+        """Also checks the path's spelling against the keys that were deleted from `since` on."""
+        bare = self._bare(path) if match == "tree" else b""
+        return checked(check(bare), checked(spelling_steps(bare, since), steps))
+
     # -- looking -----------------------------------------------------------------------------------------
 
     @both_faces
@@ -106,7 +113,7 @@ class History(OfFace[Face], Generic[Face, View]):
             raise TypeError(wrong("user", user, "str"))
         kv.check_limit(limit)
         steps = log_steps(keys_of(path, match), since, until, user or "", limit, values=values)
-        return self._in_path(path, match, steps)
+        return self._in_past(path, match, since, steps)
 
     @both_faces
     def revision_at(
@@ -121,7 +128,7 @@ class History(OfFace[Face], Generic[Face, View]):
         if not isinstance(time, datetime):
             raise TypeError(wrong("time", time, "a datetime with a time zone"))
         check_when("time", time)
-        return self._in_path(path, match, revision_steps(keys_of(path, match), time))
+        return self._in_past(path, match, time, revision_steps(keys_of(path, match), time))
 
     @both_faces
     def as_of(
@@ -134,11 +141,11 @@ class History(OfFace[Face], Generic[Face, View]):
     ) -> Steps[View]:
         """Returns a view of the path as it was, with get(), children(), walk() and prefix()."""
         check_when("when", when)
-        return self._in_path(path, match, self._view_steps(keys_of(path, match), when))
+        return self._in_past(path, match, after(when), self._view_steps(keys_of(path, match), when))
 
     def _view_steps(self, keys: Keys, when: When) -> Steps[Any]:
         revision = yield from revision_steps(keys, when)
-        return Past(self._carry_out, revision, keys.path if isinstance(when, datetime) else b"")
+        return Past(self._carry_out, revision, keys.path if isinstance(when, datetime) else b"", self._bare)
 
     @both_faces
     def diff(
@@ -150,11 +157,14 @@ class History(OfFace[Face], Generic[Face, View]):
         match: Match = "tree",
         timeout_seconds: Seconds | None = None,
     ) -> Steps[list[KeyChange]]:
-        """Returns the keys that were created, deleted or got another value from `start` to `end`, or now."""
+        """Returns the keys that were created, deleted or got another value or lease from `start` to `end`.
+
+        Without `end`, they are compared with the present.
+        """
         check_when("start", start)
         if end is not None:
             check_when("end", end)
-        return self._in_path(path, match, diff_steps(keys_of(path, match), start, end))
+        return self._in_past(path, match, after(start), diff_steps(keys_of(path, match), start, end))
 
     @both_faces
     def stamps(
@@ -179,7 +189,9 @@ class History(OfFace[Face], Generic[Face, View]):
         jobs: bool = False,
         timeout_seconds: Seconds | None = None,
     ) -> Steps[Plan]:
-        """Returns the writes that take one revision back. Keys that were changed since need `force`.
+        """Returns the writes that take one change back. Keys that were changed since need `force`.
+
+        If the revision is a piece of a larger command, the plan covers all pieces, or Compacted is raised.
 
         Every plan leaves the state of schedules and queues alone, unless `jobs` is true: workers would do
         jobs again, or lose them. Only queued jobs that were put, or deleted by hand, are undone without it.
@@ -199,7 +211,7 @@ class History(OfFace[Face], Generic[Face, View]):
         """Returns the writes that make a path as it was, whoever has changed it since."""
         check_when("when", when)
         steps = undo.revert_plan_steps(keys_of(path, match), when, jobs=jobs)
-        return self._in_path(path, match, steps)
+        return self._in_past(path, match, after(when), steps)
 
     @both_faces
     def plan_restore(
@@ -241,7 +253,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
         More than 2700 keys or 1.4 MB take several revisions. Such a plan is checked first, and the nodes keep
         its history until it is done. After an error, what was written stays written: apply the same plan
-        again, or repeat undo() or revert().
+        again, which writes no key twice, or repeat undo() or revert().
         """
         check_message(_checked(plan).message if message is None else message)
         return undo.apply_steps(plan, message)
@@ -256,7 +268,7 @@ class History(OfFace[Face], Generic[Face, View]):
         message: str | None = None,
         timeout_seconds: Seconds | None = None,
     ) -> Steps[Applied]:
-        """Takes one revision back: plan_undo(), and then apply()."""
+        """Takes one change back: plan_undo(), and then apply()."""
         check_message(message or "")
         return _applied(_undo_plan(revision, force, jobs), message)
 
@@ -275,7 +287,7 @@ class History(OfFace[Face], Generic[Face, View]):
         check_when("when", when)
         check_message(message or "")
         steps = _applied(undo.revert_plan_steps(keys_of(path, match), when, jobs=jobs), message)
-        return self._in_path(path, match, steps)
+        return self._in_past(path, match, after(when), steps)
 
     # -- kept paths --------------------------------------------------------------------------------------
 

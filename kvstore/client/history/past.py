@@ -6,6 +6,7 @@ May know: calls, steps and pages. A read goes to the store's own history first, 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Generic, NamedTuple, TypeVar
 
@@ -16,6 +17,7 @@ from kvstore.client.history_results import KeyChange, change_of, fields, time_of
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.paths import check, checked
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
@@ -95,22 +97,26 @@ def differences(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> list[
 
 
 def is_same(one: KeyValue | None, other: KeyValue | None) -> bool:
-    """Whether both are absent, or are known to have the same value."""
+    """Whether both are absent, or are known to have the same value and lease."""
     if one is None or other is None:
         return one is other
     if history.is_purged(one) or history.is_purged(other):
         return one.mod_revision == other.mod_revision
-    return one.value == other.value
+    return one.value == other.value and one.lease == other.lease
 
 
 class Past(Generic[Found, Named, Listed]):
     """The keys as of one `revision`, to be read only. A read raises Compacted if they are no longer known."""
 
     def __init__(
-        self, carry_out: Callable[[Steps[Any], Seconds | None], Any], revision: int, path: bytes = b""
+        self,
+        carry_out: Callable[[Steps[Any], Seconds | None], Any],
+        revision: int,
+        path: bytes = b"",
+        bare: Callable[[str | bytes], bytes] = lambda _: b"",
     ) -> None:
         self.revision = revision
-        self._carry_out = carry_out
+        self._carry_out, self._bare = carry_out, bare
         self._path = path  # the revision stands for the time that was asked for only in this tree
 
     def get(self, key: str | bytes, *, timeout_seconds: Seconds | None = None) -> Found:
@@ -130,7 +136,7 @@ class Past(Generic[Found, Named, Listed]):
         """Returns the names directly below a path, as client.children()."""
         name = self._inside(path, "tree").name
         call = tree.children_call(name, "linearizable", limit, start_after, self.revision)
-        named: Named = self._carry_out(read_past(call), timeout_seconds)
+        named: Named = self._carry_out(checked(self._spelling_steps(path), read_past(call)), timeout_seconds)
         return named
 
     def walk(
@@ -143,7 +149,7 @@ class Past(Generic[Found, Named, Listed]):
     ) -> Listed:
         """Returns a list of the key of the path, if it existed, and all keys below it."""
         steps = records_steps(self._inside(path, "tree"), self.revision, limit=limit, keys_only=keys_only)
-        listed: Listed = self._carry_out(steps, timeout_seconds)
+        listed: Listed = self._carry_out(checked(self._spelling_steps(path), steps), timeout_seconds)
         return listed
 
     def prefix(
@@ -158,6 +164,10 @@ class Past(Generic[Found, Named, Listed]):
         steps = records_steps(self._inside(prefix, "prefix"), self.revision, limit=limit, keys_only=keys_only)
         listed: Listed = self._carry_out(steps, timeout_seconds)
         return listed
+
+    def _spelling_steps(self, path: str | bytes) -> Steps[None]:
+        with suppress(Compacted):  # no kept path has keys without the first slash
+            yield from check(self._bare(path), revision=self.revision)
 
     def _inside(self, path: str | bytes, match: Any) -> Keys:
         keys = keys_of(path, match)

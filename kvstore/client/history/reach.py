@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from kvstore.client.history_results import KeptPath
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 
@@ -26,12 +27,18 @@ def why_short_lived(client: Client, replaced: Iterable[tuple[bytes, bytes | None
     needed.
     """
     bound = 0
-    room: dict[bytes, int] = {}  # of the kept paths that hold all keys so far
+    kept: list[KeptPath] = []
     with suppress(BadRequest, PermissionDenied):
         bound = client.status().history_limit_bytes
-        room = {normal_path(each.path): each.max_bytes for each in client.history.kept()}
+        kept = client.history.kept()
+    return why_too_large(bound, kept, replaced)
+
+
+def why_too_large(bound: int, kept: list[KeptPath], replaced: Iterable[tuple[bytes, bytes | None]]) -> str:
+    """The same for a history of `bound` bytes, where 0 is no bound."""
     if not bound:
         return ""
+    room = {normal_path(each.path): each.max_bytes for each in kept}  # of those that hold all keys so far
     size_bytes = 0
     for key, value in replaced:
         size_bytes += 0 if value is None else len(value) + 2 * (len(key) + _VERSION_BYTES)

@@ -8,6 +8,7 @@ a key that has changed since stays as it is, and the others are written all the 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Container, Iterable
 from contextlib import suppress
 from itertools import compress
@@ -19,6 +20,7 @@ from kvstore.client.history.log import last_changes_steps, revision_rows_steps
 from kvstore.client.history.past import differences, is_same, records_steps, revision_steps
 from kvstore.client.history.spans import Keys, When
 from kvstore.client.history.stamps import stamps_steps
+from kvstore.client.history.whole_change import whole_change_steps
 from kvstore.client.history_results import (
     CHANGED_SINCE,
     FORGOTTEN,
@@ -31,6 +33,7 @@ from kvstore.client.history_results import (
     Plan,
     Skipped,
     Stamp,
+    Written,
     change_of,
 )
 from kvstore.client.logger import client_log
@@ -41,7 +44,7 @@ from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transact
 from kvstore.client.ops.upkeep import pin_call
 from kvstore.client.results import KeyValue, PutResult
 from kvstore.client.steps import Steps
-from kvstore.errors import AssentError, BadRequest, QuotaExceeded, TooLarge, UpgradeNeeded
+from kvstore.errors import AssentError, BadRequest, Compacted, QuotaExceeded, TooLarge, UpgradeNeeded
 from kvstore.protocol.history import is_purged
 from kvstore.protocol_codes import MAX_BODY_BYTES, MAX_MESSAGE_BYTES, MAX_PIN_SECONDS, MAX_TXN_OPERATIONS
 
@@ -50,6 +53,7 @@ KEYS_AT_ONCE: Final = 2700
 _KEYS_IN_GROUP: Final = 60
 _BYTES_AT_ONCE: Final = 1_400_000
 _OVERHEAD_BYTES: Final = 48  # of a key's compare and write
+_UNDO: Final = re.compile(r"undo [0-9]+")
 _MARK_BYTES: Final = 48  # of a piece, behind the message
 _NOTED_BYTES: Final = MAX_BODY_BYTES - MAX_MESSAGE_BYTES - 256  # a larger write has no room for a message
 
@@ -57,29 +61,62 @@ _NOTED_BYTES: Final = MAX_BODY_BYTES - MAX_MESSAGE_BYTES - 256  # a larger write
 
 
 def undo_plan_steps(revision: int, *, force: bool, jobs: bool = False) -> Steps[Plan]:
-    known = yield from revision_rows_steps(revision)
-    undone = [change for _, change in known.rows]
-    now = yield from _current_steps([change.key for change in undone])
+    pieces, warning = yield from whole_change_steps(revision)
+    undone: dict[bytes, KeyChange] = {}
+    made: dict[bytes, tuple[int, Stamp | None]] = {}
+    for number, piece in pieces.items():
+        for _, change in piece.rows:
+            undone[change.key] = undone.get(change.key, change)._replace(after=change.after)
+            made[change.key] = number, piece.stamp
+    now = yield from _current_steps([*undone])
     changes, skipped = [], []
-    for change in undone:
+    for change in undone.values():
         if change.before is None and change.kind != "created":
             skipped.append(Skipped(change.key, FORGOTTEN))
         elif not is_same(now[change.key], change.before):
             changes.append(change_of(change.key, now[change.key], change.before))
-    last = yield from _last_steps(changes, revision + 1)
+    oldest, queued = min(pieces), job_keys.of_queues(undone.values())
+    gone = [key for key in queued if undone[key].kind == "created" and now[key] is None]
+    skipped += [Skipped(key, JOB) for key in (yield from _taken_by_workers_steps(gone, oldest + 1))]
+    last = {each.key: made[each.key] for each in changes} | (yield from _last_steps(changes, oldest + 1))
     # Whoever names the revision in which a queue was deleted by hand wants its jobs back.
-    of_jobs = set() if jobs else job_keys.of_schedules(changes) | job_keys.moved_by_workers(undone)
+    of_jobs = set() if jobs else job_keys.of_schedules(changes) | job_keys.moved_by_workers(undone.values())
     wanted = []
     for change in changes:
-        is_changed = change.key in last and last[change.key][0] > revision
-        if is_changed and not force and change.key not in of_jobs:
-            skipped.append(Skipped(change.key, CHANGED_SINCE))
-        else:
+        key, (last_revision, stamp) = change.key, last[change.key]
+        is_as_left = key not in queued and _is_as_left(now[key], undone[key].after, stamp)
+        if last_revision <= made[key][0] or is_as_left or force or key in of_jobs:
             wanted.append(change)
-    plan = _plan(wanted, skipped, {each.key: (revision, known.stamp) for each in changes} | last, of_jobs)
-    unseen = known.total - len(undone)
-    plan = plan._replace(revision=revision, stamp=known.stamp, unseen=unseen, source=revision - 1)
-    return plan._replace(message=f"undo {revision}")
+        else:
+            skipped.append(Skipped(key, CHANGED_SINCE))
+    return _plan(wanted, skipped, last, of_jobs)._replace(
+        revision=revision,
+        stamp=pieces[revision].stamp,
+        unseen=sum(piece.total - len(piece.rows) for piece in pieces.values()),
+        message=f"undo {revision}",
+        source=oldest - 1,
+        pieces=tuple(pieces) if len(pieces) > 1 else (),
+        warning=warning,
+    )
+
+
+def _is_as_left(now: KeyValue | None, left: KeyValue | None, last: Stamp | None) -> bool:
+    """Tells whether the later changes of a key have cancelled each other, so that it may be undone in turn.
+
+    A key that is absent again may have been deleted on purpose. So that counts only after another undo.
+    """
+    return is_same(now, left) and (now is not None or bool(last and _UNDO.fullmatch(last.message)))
+
+
+def _taken_by_workers_steps(keys: list[bytes], oldest: int) -> Steps[set[bytes]]:
+    """Returns those keys of queued jobs that are gone because a worker has moved or finished the job."""
+    last = yield from last_changes_steps(keys, oldest)
+    taken: set[bytes] = set()
+    for revision in sorted({revision for revision, _ in last.values()}):
+        with suppress(Compacted):
+            rows = (yield from revision_rows_steps(revision)).rows
+            taken |= job_keys.moved_by_workers(change for _, change in rows)
+    return taken.intersection(keys)
 
 
 def revert_plan_steps(keys: Keys, when: When, *, jobs: bool = False) -> Steps[Plan]:
@@ -104,6 +141,7 @@ def restore_plan_steps(
 
 def rest_plan_steps(plan: Plan, *, force: bool = False) -> Steps[Plan]:
     """Reads only the present, so it works when the history from which the plan was made is gone."""
+    yield from settle_steps(plan)
     now = yield from _current_steps([change.key for change in plan.changes])
     wanted, changed = [], []
     for change in plan.changes:
@@ -117,9 +155,36 @@ def rest_plan_steps(plan: Plan, *, force: bool = False) -> Steps[Plan]:
     last = yield from _last_steps(changed, plan.revision + 1)
     late = [] if force else [Skipped(change.key, CHANGED_SINCE) for change in changed]
     rest = _plan(wanted, [*plan.skipped, *late], last, ())
-    return plan._replace(
+    plan = plan._replace(
         changes=rest.changes, skipped=rest.skipped, last_changes=plan.last_changes | rest.last_changes
     )
+    return plan._replace(written=Written()) if force else without_written(plan)
+
+
+def without_written(plan: Plan) -> Plan:
+    """Leaves out what an earlier attempt has written. If a new plan has such a key, it was changed since."""
+    written = plan.written.keys if plan.written else set()
+    late = [Skipped(change.key, CHANGED_SINCE) for change in plan.changes if change.key in written]
+    changes = [change for change in plan.changes if change.key not in written]
+    return plan._replace(changes=changes, skipped=sorted([*plan.skipped, *late]))
+
+
+def settle_steps(plan: Plan) -> Steps[None]:
+    """Finds out what became of a piece whose answer never came, and notes the keys that it has written."""
+    if plan.written is None or not (keys := set(plan.written.sent)):
+        return
+    sent = [change for change in plan.changes if change.key in keys]
+    now = yield from _current_steps([change.key for change in sent])
+    back = [now[change.key] for change in sent if is_same(now[change.key], change.after)]
+    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in back if each])
+    # Somebody else may have stored the wanted value of a few keys.
+    if 2 * len(back) > len(sent) or any(stamp and stamp.piece for stamp in stamps):
+        plan.written.note(sorted(keys), 0)
+        return
+    seen = {key: plan.last_changes[key].revision for key in now.keys() & plan.last_changes.keys()}
+    absent = [key for key in seen if now[key] is None]
+    last = yield from last_changes_steps(absent, min(seen.values(), default=0) + 1)
+    plan.written.note([key for key, (revision, _) in last.items() if revision > seen[key]], 0)
 
 
 def _revision_of(record: KeyValue | None) -> int:
@@ -139,7 +204,8 @@ def _plan(
 ) -> Plan:
     changes = []
     for change in wanted:
-        if any(each is not None and each.lease for each in (change.before, change.after)):
+        decisive = change.after or change.before  # a value without a lease may replace one that has a lease
+        if decisive is not None and decisive.lease:
             skipped.append(Skipped(change.key, LEASED))
         elif change.key in of_jobs:
             skipped.append(Skipped(change.key, JOB))
@@ -147,7 +213,8 @@ def _plan(
             skipped.append(Skipped(change.key, PURGED))
         else:
             changes.append(change)
-    return Plan(changes, sorted(skipped), {key: stamp for key, (_, stamp) in last.items() if stamp})
+    stamps = {key: stamp for key, (_, stamp) in last.items() if stamp}
+    return Plan(changes, sorted(skipped), stamps, written=Written())
 
 
 def _current_steps(keys: list[bytes]) -> Steps[dict[bytes, KeyValue | None]]:
@@ -196,15 +263,18 @@ def check_steps(plan: Plan) -> Steps[Plan]:
 
 def apply_steps(plan: Plan, message: str | None) -> Steps[Applied]:
     applied = Applied([], [], list(plan.skipped), plan.unseen)
-    batches = revisions_of(plan)[::-1]
+    yield from settle_steps(plan)
+    written, rest = plan.written or Written(), without_written(plan)
+    yield from _conflicts_steps([change for change in plan.changes if change.key in written.keys], applied)
+    batches = revisions_of(rest)[::-1]
     if len(batches) > 1:  # one revision is written whole, or not at all
-        yield from check_steps(plan)
+        yield from check_steps(rest)
         yield from _pin_steps(plan, MAX_PIN_SECONDS)
     pieces = Pieces(plan.message if message is None else message)
     while batches:
         batch = batches.pop()
         try:
-            yield from _batch_steps(batch, pieces, applied, is_last=not batches)
+            yield from _batch_steps(batch, pieces, written, applied, is_last=not batches)
         except TooLarge:
             if len(batch) == 1:
                 applied.skipped.append(Skipped(batch[0].key, TOO_LARGE))
@@ -240,18 +310,27 @@ def _pin_steps(plan: Plan, seconds: int) -> Steps[None]:
             )
 
 
-def _batch_steps(batch: list[KeyChange], pieces: Pieces, applied: Applied, *, is_last: bool) -> Steps[None]:
+def _batch_steps(
+    batch: list[KeyChange], pieces: Pieces, written: Written, applied: Applied, *, is_last: bool
+) -> Steps[None]:
     """Writes one revision, and notes in `applied` what became of each key."""
+    keys = [change.key for change in batch]
+    written.note(keys, None)
     try:
         revision, outcomes = yield from _write_steps(batch, pieces, is_last)
     except TooLarge:
         if len(batch) > 1 or batch[0].after is None:
             raise
         revision, outcomes = yield from _unguarded_steps(batch[0], batch[0].after.value)
+    written.note(keys, revision)
     if any(outcomes):
         applied.revisions.append(revision)
-    applied.done.extend(compress((change.key for change in batch), outcomes))
+    applied.done.extend(compress(keys, outcomes))
     unwritten = [change for change, is_written in zip(batch, outcomes, strict=True) if not is_written]
+    yield from _conflicts_steps(unwritten, applied)
+
+
+def _conflicts_steps(unwritten: list[KeyChange], applied: Applied) -> Steps[None]:
     now = yield from _current_steps([change.key for change in unwritten])
     # A key that an earlier attempt has brought back is no conflict.
     conflicts = (change for change in unwritten if not is_same(now[change.key], change.after))

@@ -122,6 +122,7 @@ function row(path, entry, isNewest) {
   const listed = make("ul", { class: "names" },
     keys.map(change),
     rest > 0 && make("li", { class: "quiet" }, `and ${count(rest)} more`),
+    entry.piece && make("li", { class: "quiet" }, entry.piece),
     !is_whole && make("li", { class: "quiet" }, "and perhaps others"));
   const trees = is_whole && [tree("before", revision - 1), " · ", tree("after", revision)];
   const cells = [revision, when(entry.changed), who(entry), listed, trees];

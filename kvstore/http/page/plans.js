@@ -11,9 +11,13 @@ import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
 
 const MAX_OPEN = 3; // a plan with more keys shows each difference on demand
+const PLAN_MS = 600_000; // the largest plans take minutes
 const VERBS = { created: "create", changed: "change", deleted: "delete" };
 
 const keys = (number) => (number === 1 ? "1 key" : `${count(number)} keys`);
+
+const sum = (counts = {}) => Object.values(counts).reduce((all, each) => all + each, 0);
+const leftOut = ({ skipped, more_skipped: more }) => skipped.length + sum(more);
 
 export function deletePath(path) {
   propose({ action: "delete", path }, ["Delete the path ", keyText(path)], "Delete", "Deleted");
@@ -37,7 +41,7 @@ function propose(what, title, verb, done) {
   const dialog = new Dialog();
   const [messageLabel, message] = messageField();
   const some = (number) => (what.action === "undo" ? keys(number).replace("key", "change") : keys(number));
-  const read = async (asked) => show(asked, await send("api/plan", asked), false);
+  const read = async (asked) => show(asked, await send("api/plan", asked, PLAN_MS), false);
   let hasBegun = false; // an attempt has failed, perhaps after some of its revisions
 
   function show(asked, plan, isRenewed) {
@@ -45,7 +49,7 @@ function propose(what, title, verb, done) {
     if (plan.message) message.placeholder = plan.message;
     const readOnly = changes.filter(({ key }) => !may.write(key));
     const canApply = changes.length > 0 && !readOnly.length && !plan.refusal; // the cluster would refuse it
-    const leaves = (why) => skipped.some(({ code }) => code === why);
+    const leaves = (why) => skipped.some(({ code }) => code === why) || Boolean(plan.more_skipped?.[why]);
     const canForce = asked.action === "undo" && !asked.force && leaves("changed_since");
     dialog.step({
       title,
@@ -57,11 +61,13 @@ function propose(what, title, verb, done) {
         readOnlyView(readOnly),
         plan.refusal && refusal({ message: `this plan cannot be carried out: ${plan.refusal}` }),
         asked.jobs && refusal({ message: "this plan includes the state of jobs, so workers may repeat or lose work" }),
+        plan.warning && refusal({ message: plan.warning }),
+        plan.pieces > 0 && make("p", {}, `This change has ${count(plan.pieces)} pieces. The plan takes all of them back.`),
         planView(plan),
         canApply && messageLabel,
       ],
-      action: canApply && `${verb} ${some(changes.length)}`,
-      isRisky: changes.some(({ kind }) => kind === "deleted"),
+      action: canApply && `${verb} ${some(sum(plan.counts))}`,
+      isRisky: plan.counts.deleted > 0,
       run: () => apply(asked, plan),
       others: [
         canForce && ["Include keys changed since", () => read({ ...asked, force: true })],
@@ -70,33 +76,37 @@ function propose(what, title, verb, done) {
     });
   }
 
-  async function apply(asked, { digest, skipped: foreseen }) {
+  async function apply(asked, plan) {
+    const { digest } = plan;
     let applied;
     try {
-      applied = await send("api/plan/apply", { ...asked, digest, ...(message.value && { message: message.value }) });
+      applied = await send("api/plan/apply", { ...asked, digest, ...(message.value && { message: message.value }) }, PLAN_MS);
     } catch (error) {
       hasBegun ||= error.reason !== "plan_changed" && error.reason !== "login";
       if (error.reason !== "plan_changed") throw error;
       show(asked, error.answer.plan, true);
       return;
     }
-    const { revisions, skipped } = applied;
+    const { revisions } = applied;
     const place = ["", ` in revision ${revisions[0]}`][revisions.length] ?? ` in ${revisions.length} revisions`;
     const words = `${done} ${some(applied.done)}${place}.`;
-    dialog.finish(words, revisions.length === 1 && undoButton(revisions[0]));
+    dialog.finish(words, revisions.length > 0 && undoButton(revisions[0]));
     // Somebody has changed keys while the plan was carried out.
-    if (skipped.length > foreseen.length) new Dialog().step({ title, content: [make("p", {}, words), skippedView(skipped)] });
+    if (leftOut(applied) > leftOut(plan)) new Dialog().step({ title, content: [make("p", {}, words), skippedView(applied)] });
   }
 
   dialog.load(title, () => read(what));
 }
 
-function planView({ changes, skipped, unseen }) {
+function planView(plan) {
+  const { changes, counts, unseen } = plan;
+  const total = Object.entries(counts).map(([kind, number]) => `${VERBS[kind]} ${keys(number)}`).join(", ");
   return [
+    sum(counts) > changes.length && make("p", {}, `The plan: ${total}. These are the first ${count(changes.length)}.`),
     changes.length
       ? make("ul", { class: "plan" }, changes.map((change) => changeView(change, changes.length <= MAX_OPEN)))
       : make("p", {}, "There is nothing to change."),
-    skippedView(skipped),
+    skippedView(plan),
     unseen > 0 && make("p", { class: "refusal" },
       `This plan leaves out ${keys(unseen)} that you may not read, or that the history no longer has.`),
   ];
@@ -124,9 +134,11 @@ function readOnlyView(changes) {
     make("ul", { class: "names" }, changes.map(({ key }) => make("li", {}, keyText(key)))));
 }
 
-function skippedView(skipped) {
+function skippedView(plan) {
+  const { skipped, more_skipped: more } = plan;
   return skipped.length > 0 && make("section", { class: "skipped" },
-    make("h3", {}, skipped.length === 1 ? "1 key stays as it is" : `${keys(skipped.length)} stay as they are`),
+    make("h3", {}, skipped.length === 1 ? "1 key stays as it is" : `${keys(leftOut(plan))} stay as they are`),
     make("ul", { class: "names" },
-      skipped.map(({ key, reason }) => make("li", {}, keyText(key), make("span", { class: "quiet" }, `: ${reason}`)))));
+      skipped.map(({ key, reason }) => make("li", {}, keyText(key), make("span", { class: "quiet" }, `: ${reason}`))),
+      more && make("li", { class: "quiet" }, `and ${count(sum(more))} more, which --dry-run of the command line names`)));
 }

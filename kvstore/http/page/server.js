@@ -21,9 +21,9 @@ export function ask(path) {
 }
 
 /** Like ask(), for a request with a body. `token` proves that it comes from this page. */
-export function post(path, body, token) {
+export function post(path, body, token, timeoutMs = POST_MS) {
   const headers = { "content-type": "application/json", ...(token && { "x-csrf-token": token }) };
-  const options = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(POST_MS) };
+  const options = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) };
   return request(path, options, "the server of this page does not answer. If you sent a change, it may have been made");
 }
 

@@ -47,15 +47,15 @@ export async function logOut() {
 }
 
 /** Posts in the name of the user, who may have logged in again in another tab. */
-export async function send(path, body) {
+export async function send(path, body, timeoutMs) {
   const { user, csrf } = session;
   try {
-    return await post(path, body, csrf);
+    return await post(path, body, csrf, timeoutMs);
   } catch (error) {
     if (error.reason !== "csrf") throw error;
     await refresh();
     if (session.user !== user) throw error;
-    return post(path, body, session.csrf);
+    return post(path, body, session.csrf, timeoutMs);
   }
 }
 

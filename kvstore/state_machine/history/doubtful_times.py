@@ -8,6 +8,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from kvstore.protocol.history import LOST_TEXT
 from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.state_machine.history.history import History
 
@@ -37,6 +38,20 @@ def doubt_about(history: History, time_ms: int, now_ms: int = 0) -> Doubt | None
         f"name the wrong state. Name {choice} instead; `assent log` shows what each changed"
     )
     return Doubt(text, first, last)
+
+
+def loss_of(history: History, time_ms: int) -> Doubt | None:
+    """Between the last change of a backup and its restore, the former cluster may have had other keys."""
+    stamps = history.stamps
+    for before, after in history.gaps:
+        if before <= stamps.last_until(time_ms) < after and time_ms > stamps.time_of(before):
+            text = (
+                f"{LOST_TEXT} what was written from {time_in_words(stamps.time_of(before))} to "
+                f"{time_in_words(stamps.time_of(after))}. Name revision {before} for the keys of the backup, "
+                "or take that time from an archive with `assent revert PATH --from ARCHIVE --to TIME`"
+            )
+            return Doubt(text, before, after)
+    return None
 
 
 def time_in_words(time_ms: int) -> str:

@@ -28,7 +28,7 @@ from kvstore.protocol_codes import (
     READS,
     TREE_ONLY,
 )
-from kvstore.state_machine.history.doubtful_times import doubt_about
+from kvstore.state_machine.history.doubtful_times import Doubt, doubt_about, loss_of
 from kvstore.state_machine.history.history import History
 from kvstore.store.change_history import range_filter
 from kvstore.store.kept import (
@@ -67,10 +67,11 @@ class Past:
 
     def why_doubtful(self, time_ms: int) -> bytes | None:
         """Returns the result that refuses a time at which a clock may have been wrong. 0 is no time."""
-        doubt = doubt_about(self._history, time_ms, self._now_ms()) if time_ms else None
-        if doubt is None:
-            return None
-        return _pack((BAD_REQUEST, DOUBT_TEXT + doubt.text, doubt.first_revision, doubt.last_revision))
+        return _refusal(doubt_about(self._history, time_ms, self._now_ms())) if time_ms else None
+
+    def why_lost(self, time_ms: int) -> bytes | None:
+        """Returns the result that refuses a time whose keys a restore has lost."""
+        return _refusal(loss_of(self._history, time_ms)) if time_ms else None
 
     def keeper(self, key: bytes, range_end: bytes = b"") -> KeptPath | None:
         """Returns a kept path that contains the range, if it reaches back further than the store."""
@@ -113,6 +114,12 @@ class Past:
         """Returns what a revision has made, if the store's own history knows that."""
         is_known = max(self.store.oldest_revision, FIRST_REVISION + 1) <= revision <= self.store.revision
         return change_versions(self.store.history.at(revision)) if is_known else []
+
+
+def _refusal(doubt: Doubt | None) -> bytes | None:
+    if doubt is None:
+        return None
+    return _pack((BAD_REQUEST, DOUBT_TEXT + doubt.text, doubt.first_revision, doubt.last_revision))
 
 
 def _record(version: KeyValue) -> KeyValue | None:
@@ -161,7 +168,14 @@ class Log:
     def steps(self) -> Iterator[bytes | None]:
         past = self._past_of()
         following: tuple[int, bytes] | None = None
-        if self._newest > past.floor and past.store.width(*self._spans[-1]) > NARROW_KEYS:
+        kept = self._keeper(past)
+        if (
+            kept
+            and self._newest > kept.floor
+            and KeptView(past.store, kept).width(*self._spans[-1]) > NARROW_KEYS
+        ):
+            following = yield from self._by_kept_changes()
+        elif self._newest > past.floor and past.store.width(*self._spans[-1]) > NARROW_KEYS:
             following = yield from self._by_revisions()
         elif self._oldest <= self._newest:
             for start, end in self._spans:
@@ -170,7 +184,7 @@ class Log:
         page = _fitting(rows, self._limit, keys_only=bool(self._flags & KEYS_ONLY))
         if len(page) < len(rows):
             following = row_revision(rows[len(page)]), row_key(rows[len(page)])
-        kept = past.keeper(self._key, b"" if self._flags & TREE_ONLY else self._end)
+        kept = self._keeper(past)
         # A compaction between the steps may have taken a version away, and a snapshot then its stamp.
         page = [
             row
@@ -179,6 +193,9 @@ class Log:
         ]
         stamps = [*filter(None, map(past.stamps.of, dict.fromkeys(map(row_revision, page))))]
         yield _pack((OK, self._revision, past.floor if kept is None else kept.floor, following, page, stamps))
+
+    def _keeper(self, past: Past) -> KeptPath | None:
+        return past.keeper(self._key, b"" if self._flags & TREE_ONLY else self._end)
 
     def _is_by_author(self, past: Past, revision: int) -> bool:
         if not self._author:
@@ -200,6 +217,27 @@ class Log:
             if found > self._limit or len(self._rows) > MAX_ROWS:
                 return None
             steps, work, revision = work // (4 * STEP_KEYS), work + 1 + len(versions), revision - 1
+            if work // (4 * STEP_KEYS) > steps:
+                yield None
+                past = self._past_of()
+        return (revision, b"") if revision >= max(self._oldest, FIRST_REVISION + 1) else None
+
+    def _by_kept_changes(self) -> Generator[None, None, tuple[int, bytes] | None]:
+        """The same within a kept path, which also knows its compacted revisions."""
+        past, revision, found, work = self._past_of(), self._newest, 0, 0
+        while (kept := self._keeper(past)) and revision >= self._oldest and work < MAX_SCANNED_VERSIONS:
+            if (change := kept.change_at(revision)) is None:
+                revision = min(revision, kept.floor)
+                break
+            if change.revision >= self._oldest and self._is_by_author(past, change.revision):
+                start = max(self._key, self._from_key if change.revision == self._newest else b"")
+                later = islice(change.rows, bisect_left(change.rows, start, key=row_key), None)
+                some = [*islice((row for row in later if self._concerns(row_key(row))), MAX_ROWS + 1)]
+                self._rows += some
+                found += bool(some)
+            if found > self._limit or len(self._rows) > MAX_ROWS:
+                return None
+            steps, work, revision = work // (4 * STEP_KEYS), work + 1 + len(change.rows), change.revision - 1
             if work // (4 * STEP_KEYS) > steps:
                 yield None
                 past = self._past_of()
@@ -269,6 +307,8 @@ def moment(past: Past, read: list[Any], rights: Rights | None) -> bytes:
     oldest_ms, found = stamps.time_of(floor), 0
     is_whole = floor == stamps.began_revision == FIRST_REVISION
     if stamps.began_revision and (is_whole or stamps.had_reached(floor, time_ms)):
+        if refusal := past.why_lost(time_ms):
+            return refusal
         found = stamps.last_until(time_ms)
         if kept is not None and found < past.floor:  # nodes differ in the compacted revisions that they know
             last = kept.change_at(found)

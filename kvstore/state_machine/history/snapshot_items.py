@@ -55,6 +55,7 @@ class FrozenHistory:
         self._paths = [(each.summary(), each.changes.copy()) for each in kept.paths.values()]
         self._times = Sieve(stamps.times, compact_revision)
         self._authors = Sieve(stamps.authors, compact_revision)
+        self._times.mark(revision for gap in history.gaps for revision in gap)  # they bound the lost times
 
     def _mark(self, revisions: Iterable[int]) -> None:
         distinct = set(revisions)

@@ -108,6 +108,21 @@ def test_plans_are_bounded(world: World, ann: Browser, bound: str, monkeypatch: 
         assert "too much" in ann.ask("plan", what).body["error"]
 
 
+def test_a_large_plan_is_shown_in_part_and_carried_out_whole(
+    world: World, ann: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in "abc":
+        world.root.put(f"/app/many/{name}", "v")
+    monkeypatch.setattr(plans, "SHOWN_KEYS", 1)
+    monkeypatch.setattr(undo, "KEYS_AT_ONCE", 1)
+    asked: dict[str, object] = {"action": "delete", "path": "/app/many"}
+    deleted = ann.ok("plan/apply", asked | {"digest": ann.ok("plan", asked)["digest"]})
+    asked = {"action": "undo", "revision": deleted["revisions"][1]}
+    plan = ann.ok("plan", asked)
+    assert (len(plan["changes"]), plan["counts"], plan["pieces"]) == (1, {"created": 3}, 3)
+    assert ann.ok("plan/apply", asked | {"digest": plan["digest"]})["done"] == 3
+
+
 def test_a_revision_that_is_gone_or_not_there_yet_is_explained(world: World, ann: Browser) -> None:
     gone = world.root.put("/app/gone", "1").revision
     world.root.compact(newest := world.root.put("/app/gone", "2").revision)
@@ -140,11 +155,11 @@ def test_an_admin_operates(world: World, site: Site) -> None:
 def test_an_interrupted_undo_is_finished_by_the_same_button(
     world: World, site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def only_one(batch, message):
+    def only_one(batch, *more):
         if written:
             raise DeadlineExceeded("the connection is lost")
         written.append(batch)
-        return write(batch, message)
+        return write(batch, *more)
 
     root, ann, write, written = world.root, site.browser("ann"), undo._write_steps, []
     for name in "abc":

@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 from datetime import datetime
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -17,7 +18,7 @@ from kvstore import protocol
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import wal
 from kvstore.cli.history import saved_plans, undo
-from kvstore.client import Client
+from kvstore.client import Client, KeyValue
 from kvstore.client.history import undo as plans
 from kvstore.protocol import history
 from tests.harness.bodies import keep_body
@@ -335,10 +336,10 @@ def interrupted(desk, monkeypatch, typed):
     """Deletes six keys, and presses Ctrl-C when the command has brought two of them back."""
     write = plans._write_steps
 
-    def until_two(batch, message):
+    def until_two(*arguments):
         if desk.values:
             raise KeyboardInterrupt
-        return write(batch, message)
+        return write(*arguments)
 
     for name in "abcdef":
         desk.put(name, name.encode() + b"\xff")
@@ -354,8 +355,9 @@ def interrupted(desk, monkeypatch, typed):
     with monkeypatch.context() as patch:
         patch.setattr(plans, "_write_steps", until_two)
         said = desk(typed, expect=exit_codes.INTERRUPTED).stderr
-    [file] = saved_plans.directory().iterdir()
-    assert str(file) in said and file.stat().st_mode & 0o077 == 0 and len(desk.values) == 2
+    file, notes = sorted(saved_plans.directory().iterdir())
+    assert str(file) in said and len(desk.values) == 2
+    assert (file.stat().st_mode | notes.stat().st_mode) & 0o077 == 0
     desk.client.history.release(desk.path)
     desk.forget()
     return typed, wanted, file
@@ -378,6 +380,55 @@ def test_a_saved_plan_overwrites_no_later_change_and_stays_for_that_key(desk, mo
     assert desk.values == wanted | {"f": b"later"}
     desk(f"{typed} --force")
     assert desk.values == wanted and not file.exists()
+
+
+@pytest.mark.parametrize(("typed", "code"), [("undo {deleted} -y", 0), ("revert ~ --to {before} -y", 10)])
+def test_a_repeated_repair_writes_no_piece_again(desk, monkeypatch, typed, code):
+    typed, wanted, _ = interrupted(desk, monkeypatch, typed)
+    desk.client.delete(f"{desk.path}/a")
+    desk.forget()
+    assert "left out  ~/a: changed since" in "".join(desk.lines(typed, expect=code))
+    assert desk.values.keys() == wanted.keys() - {"a"}
+
+
+def test_a_resumed_revert_names_newer_keys_outside_its_plan(desk, monkeypatch):
+    typed, wanted, _ = interrupted(desk, monkeypatch, "revert ~ --to {before} -y")
+    desk.put("new", "1")
+    assert "left out  ~/new" in "".join(desk.lines(f"{typed} --strict", expect=exit_codes.REFUSED))
+    assert desk.values == wanted | {"new": b"1"}
+
+
+def test_a_repeated_revert_from_an_archive_keeps_its_moment(desk, monkeypatch, tmp_path):
+    def store_in(source, when, *_):
+        asked.append(when)
+        return SimpleNamespace(revision=77), "the archive"
+
+    asked, records = [], [KeyValue(f"{desk.path}/{name}".encode(), b"1", 1, 1, 1, 0) for name in "abcdef"]
+    monkeypatch.setattr(undo, "store_in", store_in)
+    monkeypatch.setattr(undo, "_records_in", lambda *_: records)
+    typed, _, _ = interrupted(desk, monkeypatch, f"revert ~ --from {tmp_path.parent} --to now -y")
+    desk(typed)
+    assert isinstance(asked[0], datetime) and asked[1:] == [77] and len(desk.values) == 6
+
+
+def test_the_log_and_the_plan_show_the_pieces_of_a_change(desk, monkeypatch):
+    monkeypatch.setattr(plans, "KEYS_AT_ONCE", 1)
+    before = desk.put("a", "1") - 1
+    desk.put("b", "2")
+    first, last = desk.json(f"revert ~ --to {before} -y -m why")["revisions"]
+    lines = desk.lines("log ~ --limit 1")
+    assert lines[1] == "  message: why" and lines[2].startswith("  piece 2, the last, of change ")
+    assert desk.json(f"undo {last} -y")["pieces"] == [first, last]
+    assert desk.lines(f"undo {first} -y --strict")[-1] == "nothing to change"
+    assert desk.values == {"a": b"1", "b": b"2"}
+
+
+@pytest.mark.parametrize("typed", ["log {}", "diff {} --from {}", "revert {} --to {} -y", "tree {} --rev {}"])
+def test_deleted_keys_without_a_first_slash_make_a_path_ambiguous(desk, typed):
+    before = desk.client.put("bare/tea", "1").revision
+    desk.client.delete("bare/tea")
+    code = exit_codes.code_of(exit_codes.BadKey(""))
+    assert "without a slash" in desk(typed.format("bare", before), expect=code).stderr
 
 
 def test_the_same_words_for_a_time_mean_the_same_moment_only_for_a_while(desk, monkeypatch):

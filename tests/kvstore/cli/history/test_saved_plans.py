@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.cli.history.saved_plans import Saved, decode, encode
+from kvstore.cli.history.saved_plans import Saved, WrittenInFile, decode, encode
 from kvstore.client import KeyValue, Plan, Skipped
 from kvstore.client.history_results import change_of
 
@@ -46,3 +46,15 @@ def test_a_file_of_format_1_is_read_and_a_later_one_is_refused():
     assert encode(decode(data)) == data and len(decode(data).plan.changes) == 8
     with pytest.raises(ValueError, match="later version"):
         decode(data.replace(b'"assent_plan": 1', b'"assent_plan": 2'))
+
+
+def test_the_notes_of_format_1_are_read_and_outlast_a_torn_line(tmp_path):
+    plan_file = tmp_path / "plan.json"
+    plan_file.touch()
+    (tmp_path / "plan.json.written").write_bytes(
+        FORMAT_1.with_name("written_1.txt").read_bytes() + b"\n[1, 9"
+    )
+    notes = WrittenInFile(plan_file)
+    assert (notes.keys, notes.sent, notes.first_revision) == ({b"/a"}, [b"/\xff"], 7)
+    notes.note(notes.sent, 8)
+    assert WrittenInFile(plan_file).keys == {b"/a", b"/\xff"}
