@@ -46,6 +46,7 @@ class Story:
     def __init__(self, client, seed):
         self.client, self.chance = client, random.Random(seed)
         self.theirs = {}  # what others have left in a key since the mistake
+        self.been_back = set()  # the keys that were as before the mistake when others began to write
         for key in KEYS:
             self.start = client.put(key, b"good").revision
         self.good = state(client)
@@ -67,7 +68,8 @@ class Story:
 
     def let_time_pass(self):
         client, chance = self.client, self.chance
-        for key in chance.sample(KEYS, chance.choice((0, 0, 1, 2))):
+        self.been_back.update(key for key, now in state(client).items() if now == self.good.get(key))
+        for key in chance.sample(KEYS, chance.choice((0, 1, 2, 3))):
             if chance.random() < 0.4:
                 client.put(key, b"%d" % chance.randrange(1 << 30))
                 self.theirs[key] = state(client)[key]
@@ -108,7 +110,7 @@ class Story:
         now, named = state(self.client), {each.key for each in applied.skipped}
         for key, left in self.theirs.items():
             assert now.get(key) == left, f"another writer's change of {key} is lost"
-        for key in self.good.keys() | self.wrong.keys():
+        for key in (self.good.keys() | self.wrong.keys()) - (self.been_back & self.theirs.keys()):
             good = self.good.get(key)
             if self.wrong.get(key) != good and now.get(key) != good and key not in named:
                 assert self.is_readable() or not was_readable, f"the way back has destroyed {key}"
@@ -121,7 +123,7 @@ class Story:
 @pytest.mark.parametrize("seed", range(60))
 def test_each_key_of_a_mistake_comes_back_or_is_named_and_no_other_change_is_lost(client, seed):
     story = Story(client, seed)
-    chance, is_undo = story.chance, story.chance.random() < 0.7
+    chance, is_undo = story.chance, story.chance.random() < 0.6
     story.let_time_pass()
     was_readable = story.is_readable()
     try:
@@ -132,8 +134,6 @@ def test_each_key_of_a_mistake_comes_back_or_is_named_and_no_other_change_is_los
     for writes in [*(chance.randint(1, 4) for _ in range(chance.randrange(3))), -1, -1]:
         with suppress(errors.Unreachable):
             story.judge(story.attempt(plan, writes), was_readable)
-            if writes < 0 and chance.random() < 0.5:
-                break
         story.let_time_pass()
         was_readable = story.is_readable()
         if chance.random() < 0.3:
