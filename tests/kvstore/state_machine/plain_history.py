@@ -245,7 +245,9 @@ class PlainHistory(PlainModel):
     # -- reads -----------------------------------------------------------------------------------------
 
     def _may_read(self, key: bytes, *, is_tree: bool = False) -> bool:
-        return self.may_read(self._user.number if self._user else 0, key, is_tree=is_tree)
+        """For what a kept path tells of itself, the keys below it suffice."""
+        span = (key + b"/", key + b"0") if is_tree else (key, b"")
+        return self.may_read(self._user.number if self._user else 0, *span)
 
     def _time_of(self, floor: int) -> int:
         return self.stamps[floor][1] if floor in self.stamps else self.began[1] if self.began else 0
