@@ -19,6 +19,11 @@ PREFIX = "/packages/"
 KILL_AFTER_KEYS = 20
 FILE_BYTES = 2_000_000  # a smaller import is one transaction, and has no half-way
 COMMAND_SECONDS = 60
+# With one key in each piece, the import takes long enough to lose its leader.
+IN_TINY_PIECES = (
+    "import runpy; from kvstore.cli.transfer import writing; writing._PIECE_KEYS = 1; "
+    "runpy.run_module('kvstore.cli', run_name='__main__')"
+)
 
 
 class Witness(threading.Thread):
@@ -45,7 +50,7 @@ class Witness(threading.Thread):
 
 def assent(cluster: ProcessCluster, *words: str) -> subprocess.Popen[bytes]:
     endpoints = ",".join(cluster.endpoints)
-    command = [sys.executable, "-m", "kvstore.cli", "--endpoints", endpoints, "--timeout", "20", *words]
+    command = [sys.executable, "-c", IN_TINY_PIECES, "--endpoints", endpoints, "--timeout", "20", *words]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     return subprocess.Popen(
         command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE
@@ -74,7 +79,7 @@ def test_an_import_survives_the_loss_of_its_leader_and_a_watch_sees_each_key_onc
         witness.start()
         try:
             leader = cluster.wait_for_leader()
-            importing = assent(cluster, "import", str(file), "--prefix", PREFIX, "--in-flight", "2")
+            importing = assent(cluster, "import", str(file), "--prefix", PREFIX)
             witness.wait_for(KILL_AFTER_KEYS)
             cluster.kill(leader)
             assert len(witness.events) < len(packages) / 2, "the import was nearly over when its leader died"

@@ -37,10 +37,22 @@ def items_of_dump(tree: Any, prefix: str) -> tuple[str, list[Item]] | None:
         rows = tree.get("kvs") or []
         _check_whole(rows, tree)
         pairs = [
-            (_decoded(row["key"], "a key"), _decoded(row.get("value") or "", row["key"])) for row in rows
+            (_decoded(row["key"], "a key"), _decoded(row.get("value") or "", row["key"]))
+            for row in rows
+            if not _has_lease(row)
         ]
         return "etcd", _below(root, pairs)
     return None
+
+
+def leased_keys(tree: Any) -> list[bytes]:
+    """Returns the keys in a dump of etcd that had a lease. `items_of_dump` leaves them out."""
+    rows = tree.get("kvs") or [] if _is_of_etcd(tree) else []
+    return [_decoded(row["key"], "a key") for row in rows if _has_lease(row)]
+
+
+def _has_lease(row: dict[str, Any]) -> bool:
+    return row.get("lease") not in (None, 0, "0")  # etcd's JSON gateway writes numbers as texts
 
 
 def count_flagged(tree: Any) -> int:

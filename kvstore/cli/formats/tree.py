@@ -101,6 +101,17 @@ def leaves(tree: Tree, prefix: str, *, slashes_separate: bool) -> Iterator[tuple
             yield path, node
 
 
+def list_paths(tree: Tree, prefix: str, *, slashes_separate: bool) -> Iterator[bytes]:
+    """Yields the path of every list that lies in no other list. Raises TreeError."""
+    pending: list[tuple[str, Any]] = [(normal_prefix(prefix), tree)]
+    while pending:
+        path, node = pending.pop()
+        if isinstance(node, dict):
+            pending.extend(_children(path, node, slashes_separate))
+        elif isinstance(node, (list, tuple)):
+            yield _encode(path, path)
+
+
 def check_utf8(tree: Tree, format_name: str) -> None:
     """Raises TreeError for the first key whose name or value has bytes that are not UTF-8."""
     for path, leaf in leaves(tree, "/_", slashes_separate=False):

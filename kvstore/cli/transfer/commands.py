@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from kvstore.cli import output
+from kvstore.cli.asking import YES
 from kvstore.cli.data.kv import path_bytes
 from kvstore.cli.data.variables import chooses_code, variable_names
 from kvstore.cli.exit_codes import BadKey, KeyNotFound
@@ -23,9 +24,11 @@ from kvstore.cli.formats.tree import Item, normal_prefix, rebuild
 from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer.from_file import Reading, items_of
-from kvstore.cli.transfer.storing import Storing, show_difference, store
-from kvstore.errors import Compacted, TreeError
+from kvstore.cli.transfer.changes import Storing
+from kvstore.cli.transfer.from_file import Reading, contents_of
+from kvstore.cli.transfer.read_back import has_several_lines, notes_on_export
+from kvstore.cli.transfer.storing import show_difference, store
+from kvstore.errors import Compacted, PermissionDenied, TreeError
 from kvstore.protocol.key_paths import normal_path
 
 if TYPE_CHECKING:
@@ -45,6 +48,7 @@ _OF_FILES = (
     "if_absent",
     "dry_run",
     "message",
+    "yes",
 )
 _WITH_ETCD = "does not go with {}, which takes all keys as they are"
 MAX_READINGS = 5  # attempts of an export whose revision is compacted while it reads
@@ -108,6 +112,7 @@ def _document(ctx: click.Context, parameter: click.Parameter, value: str | None)
 @click.option("--if-absent", is_flag=True, help="Store only the keys that do not exist, and name the others.")
 @click.option("--dry-run", is_flag=True, help="Show the difference that FILE would make, and change nothing.")
 @MESSAGE
+@YES
 @click.option(
     "--slashes",
     type=click.Choice(["name", "path"]),
@@ -133,9 +138,8 @@ def _document(ctx: click.Context, parameter: click.Parameter, value: str | None)
     "--in-flight",
     type=click.IntRange(1, 4096),
     default=256,
-    show_default=True,
     metavar="N",
-    help="How many puts run at a time, if FILE is too large for one transaction.",
+    help="Has no effect. It is accepted for older scripts.",
 )
 @click.option("--from-etcd", metavar="URL", help="Copy all keys and leases from this etcd instead of FILE.")
 @_of_etcd
@@ -150,6 +154,7 @@ def import_file(
     if_absent: bool,
     dry_run: bool,
     message: str,
+    yes: bool,
     slashes: str | None,
     in_flight: int,
     from_etcd: str | None,
@@ -173,8 +178,11 @@ def import_file(
 
     A key holds only text. The command names each value that will have another type in an export.
 
-    Without --replace, other keys of the store stay as they are. A file that fits into one transaction is
-    stored in one revision. After a failure, repeat the command.
+    A list in FILE replaces the stored items of that list. Without --replace, other keys of the store stay as
+    they are. A key that has a lease is neither overwritten nor deleted.
+
+    A file that fits into one transaction is stored in one revision. A larger one takes several, which
+    `assent undo` takes back together. After a failure, repeat the command.
 
     With --from-etcd, keys keep their order of creation, and revisions continue above those of etcd. Run
     it with --prepare while etcd serves, and with --replace when its clients have stopped. That run ends with
@@ -190,11 +198,11 @@ def import_file(
     _refuse(ctx, "needs --from-etcd", "prepare")
     if file is None:
         raise click.UsageError("expected a FILE, or --from-etcd URL")
-    how = Storing(normal_prefix(prefix), in_flight, replace, if_absent, message)
+    how = Storing(normal_prefix(prefix), replace, if_absent, message, yes)
     _check_target(invocation, prefix, how)
     given = {name: value for name, value in of_format.items() if value}
-    items = items_of(file, prefix, Reading(format_name, slashes, replace, keep_types, given))
-    (show_difference if dry_run else store)(invocation, items, how)
+    contents = contents_of(file, prefix, Reading(format_name, slashes, replace, keep_types, given))
+    (show_difference if dry_run else store)(invocation, contents, how)
 
 
 def _check_target(invocation: Invocation, prefix: str, how: Storing) -> None:
@@ -240,6 +248,8 @@ def export_prefix(
     This is the reverse of `assent import`. Strings that look like a number, true, false or null lose their
     quotes. A key with a value and keys below it has its own value under the name ~value.
 
+    The command names each key that an import of the file would not give back, and each that has a lease.
+
     If the keys have several levels, a .env file gets the names of `assent run`: DB_HOST for PREFIX/db/host.
 
     Only keys that begin with a slash are exported. `assent get --prefix` also shows others.
@@ -264,21 +274,40 @@ def export_prefix(
         if not items:
             raise KeyNotFound(f"{prefix} has nothing below it")
         progress.doing = f"writing {output.counted(len(items), 'key')}"
-        if format_name in DUMPS:
-            data = dump_of(items, root, format_name)
-        else:
-            pairs = [(item.key, item.value) for item in items]
-            if format_name == "env":
-                pairs = _as_variables(pairs, root + b"/")
-                for name in filter(chooses_code, (key.removeprefix(root + b"/") for key, _value in pairs)):
-                    output.say(f"the file sets {os.fsdecode(name)}, which decides what code a program runs")
-            tree = rebuild(pairs, prefix)
-            data = registry.dump(tree, format_name)
-            if format_name == "env" and isinstance(tree, dict):
-                _warn_of_names(list(tree))
-            if format_name == "ini" and any(b"\n" in value for _key, value in pairs):
-                output.say("a value has several lines, so `assent import` needs --multiline for this file")
+        data = _as_file(items, root, prefix, format_name)
+        stored = [(item.key, item.value) for item in items]
+        for note in notes_on_export(data, format_name, prefix, stored):
+            output.say(note)
+        for item in items:
+            if item.lease:
+                output.say(f"{os.fsdecode(item.key)}: it has a lease, but an import would store it for ever")
+        if not root:
+            _warn_of_keys_without_slash(client, revision)
     output.write_lines(data)
+
+
+def _as_file(items: list[KeyValue], root: bytes, prefix: str, format_name: str) -> bytes:
+    if format_name in DUMPS:
+        return dump_of(items, root, format_name)
+    pairs = [(item.key, item.value) for item in items]
+    if format_name == "env":
+        pairs = _as_variables(pairs, root + b"/")
+        for name in filter(chooses_code, (key.removeprefix(root + b"/") for key, _value in pairs)):
+            output.say(f"the file sets {os.fsdecode(name)}, which decides what code a program runs")
+    tree = rebuild(pairs, prefix)
+    data = registry.dump(tree, format_name)
+    if format_name == "env" and isinstance(tree, dict):
+        _warn_of_names(list(tree))
+    if format_name == "ini" and has_several_lines(pairs):
+        output.say("a value has several lines, so `assent import` needs --multiline for this file")
+    return data
+
+
+def _warn_of_keys_without_slash(client: Client, revision: int) -> None:
+    with suppress(PermissionDenied, Compacted):
+        spans = (b"\0", b"/"), (b"0", b"\0")  # before and behind the keys that begin with a slash
+        if count := sum(client.range(*span, revision=revision, count_only=True).count for span in spans):
+            output.say(f"left out {output.counted(count, 'key')} without a first slash")
 
 
 def _warn_of_names(names: list[str]) -> None:

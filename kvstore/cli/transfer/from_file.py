@@ -15,12 +15,13 @@ import click
 
 from kvstore.cli import output
 from kvstore.cli.formats import registry
-from kvstore.cli.formats.dumps import count_flagged, items_of_dump
+from kvstore.cli.formats.dumps import count_flagged, items_of_dump, leased_keys
 from kvstore.cli.formats.own import own_dump
-from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, normal_prefix
+from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, list_paths, normal_prefix
 from kvstore.cli.formats.types import notes_on_types
 from kvstore.cli.options import read_at_most, read_standard_input
 from kvstore.cli.progress import Progress
+from kvstore.cli.transfer.changes import Contents
 from kvstore.errors import TreeError
 from kvstore.plain_text import decode
 from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
@@ -38,11 +39,11 @@ class Reading(NamedTuple):
     of_format: Mapping[str, object]  # those of file_formats.FORMAT_OF_OPTION that were given
 
 
-def items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
+def contents_of(file: str, prefix: str, reading: Reading) -> Contents:
     """Raises TreeError, or a usage error if an option is missing or does not fit the file."""
-    items = _items_of(file, prefix, reading)
-    _check(items)
-    return items
+    contents = _contents_of(file, prefix, reading)
+    _check(contents.items)
+    return contents
 
 
 def _format_of(file: str, reading: Reading) -> str:
@@ -56,7 +57,7 @@ def _format_of(file: str, reading: Reading) -> str:
     return format_name
 
 
-def _items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
+def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
     format_name, slashes, replace = _format_of(file, reading), reading.slashes, reading.replace
     data, file = _read(file), "standard input" if file == "-" else file
     text = decode(data, file)
@@ -78,13 +79,15 @@ def _items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
         output.say(f"{file} is from `assent get`: its keys {how}")
         for key, reason in own.left_out:
             output.say(f"left out {os.fsdecode(key)}: {reason}")
-        return own.items
+        return Contents(own.items)
     if dump is not None:
         store, items = dump
         output.say(f"{file} is a dump of {store}: its keys and values are stored below {prefix}")
         if flagged := count_flagged(tree):
             output.say(f"the flags of {output.counted(flagged, 'key')} are left out: a key here has none")
-        return items
+        for key in leased_keys(tree):
+            output.say(f"left out {os.fsdecode(key)}: it belonged to a lease")
+        return Contents(items)
     if slashes is None and _may_be_paths(tree):
         example = next(iter(tree))
         raise click.UsageError(
@@ -102,7 +105,7 @@ def _items_of(file: str, prefix: str, reading: Reading) -> list[Item]:
         _tell_of_single_value(tree, items, file, replace)
     elif slashes is None:
         _tell_of_slashes(items, normal_prefix(prefix).encode())
-    return items
+    return Contents(items, [*list_paths(tree, prefix, slashes_separate=slashes == "path")])
 
 
 def _tell_of_single_value(tree: Tree, items: list[Item], file: str, replace: bool) -> None:

@@ -1,96 +1,130 @@
-"""Stores the keys of an import, or shows what that would change.
+"""Stores the keys of an import, or shows what that would change, and tells the user of both.
 
-An import that fits into one transaction is one, so that no reader sees half of it. A larger one sends many
-puts at a time, and each is acknowledged on its own. That is not atomic, but it can be repeated: equal puts
-give equal keys. With --replace it sends transactions instead.
+`changes` decides what is written, and `writing` in which revisions.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
+import signal
+import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from kvstore.cli import output
-from kvstore.cli.formats.tree import Item
+from kvstore.cli.asking import confirm_size
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer.replace import fits_one_revision, put_at_once, replace_tree
+from kvstore.cli.transfer.changes import EXISTS, Changes, Contents, Storing, changes_of
+from kvstore.errors import AssentError, PermissionDenied
 
 if TYPE_CHECKING:
-    from kvstore.client import AsyncClient, KeyValue
+    from kvstore.cli.transfer.writing import Writer
+    from kvstore.client import Client
 
 PROGRESS_SECONDS = 1.0
-OPEN_BYTES = 4 << 20  # of the puts in flight
 
 
-class Storing(NamedTuple):
-    """The options of `import` that say how keys are stored."""
+def store(invocation: Invocation, contents: Contents, how: Storing) -> None:
+    from kvstore.cli.transfer.writing import Writer
 
-    root: str  # in normal form
-    in_flight: int
-    replace: bool
-    if_absent: bool
-    message: str
-
-
-def store(invocation: Invocation, items: list[Item], how: Storing) -> None:
-    progress = Count(len(items))
-    present: list[bytes] = []
-    if how.replace:
-        with invocation.client() as client:
-            replace_tree(client, how.root, dict(items), progress.add, how.message)
-    elif len(items) > 1 and fits_one_revision(dict(items), if_absent=how.if_absent):
-        with invocation.client() as client:
-            present = put_at_once(client, dict(items), how.message, if_absent=how.if_absent)
-    else:
-        present = _put_all(invocation, items, how, progress)
+    with invocation.client() as client:
+        changes = _changes(client, contents, how)
+        writer = Writer(client, changes, how)
+        confirm_size(client, ((key, changes.before(key)) for key in writer.written_keys()), yes=how.yes)
+        progress = Count(len(changes.puts))
+        try:
+            with _sigterm_as_exit():
+                writer.write(progress.reach)
+        except BaseException as error:
+            _tell_of_stop(writer, progress.total, how.root, error)
+            raise
     progress.say()
-    for key in present:
-        output.say(f"left out {os.fsdecode(key)}: it exists")
-    count = len(items) - len(present)
+    left_out = changes.left_out | dict.fromkeys(writer.overtaken, EXISTS)
+    _name(left_out)
+    for key in () if how.replace else changes.deletes:
+        output.say(f"deleted {os.fsdecode(key)}: the list in the file lacks it")
     if invocation.write_out == "json":
-        left_out = {"left_out": [output.json_bytes(key) for key in present]} if how.if_absent else {}
-        output.write_json({"imported": count, "prefix": how.root or "/", **left_out})
+        named = {"left_out": [*map(output.json_bytes, sorted(left_out))]} if left_out or how.if_absent else {}
+        output.write_json({"imported": writer.stored, "prefix": how.root or "/", **named})
     else:
-        output.write_line(f"imported {count}".encode())
+        output.write_line(f"imported {writer.stored}".encode())
 
 
-def show_difference(invocation: Invocation, items: list[Item], how: Storing) -> None:
+def _changes(client: Client, contents: Contents, how: Storing, *, must_read: bool = False) -> Changes:
+    """A plain import needs only the right to write the keys of its file."""
+    try:
+        with Progress("comparing"):
+            return changes_of(client, contents, how)
+    except PermissionDenied:
+        if how.replace or how.if_absent or (must_read and not contents.lists):
+            raise
+    if contents.lists:
+        output.say("you may not read all keys of the file's lists, so their other stored items stay")
+        return _changes(client, Contents(contents.items), how, must_read=must_read)
+    output.say("you may not read all keys of the file, so the import cannot spare those that have a lease")
+    return Changes(dict(contents.items), [], {}, {})
+
+
+def _name(left_out: Mapping[bytes, str]) -> None:
+    for key in sorted(left_out):
+        output.say(f"left out {os.fsdecode(key)}: {left_out[key]}")
+
+
+@contextmanager
+def _sigterm_as_exit() -> Iterator[None]:
+    """Lets an import that `timeout` or a supervisor ends say what it has done."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def leave(number: int, _frame: object) -> None:
+        raise SystemExit(128 + number)
+
+    former = signal.signal(signal.SIGTERM, leave)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, former)
+
+
+def _tell_of_stop(writer: Writer, total: int, root: str, error: BaseException) -> None:
+    is_unsure = writer.is_waiting and (not isinstance(error, AssentError) or error.may_be_applied)
+    if not writer.pieces.revisions and not is_unsure:
+        return
+    deleted = f", and deleted {output.counted(writer.deleted, 'key')}" if writer.deleted else ""
+    output.say(
+        f"stopped after {writer.stored} of {output.counted(total, 'key')}{deleted}; import again to go on"
+    )
+    path = shlex.quote(root or "/")
+    if is_unsure:
+        output.say(f"a write without an answer may have been made, too: `assent log {path}` shows it")
+    if not writer.pieces.revisions:
+        output.say("if it was made, `assent undo` with its revision takes it back")
+        return
+    first = writer.pieces.revisions[0]
+    output.say(
+        f"`assent undo {first}` takes the import back, and `assent revert {path} --to {first - 1}` "
+        "all that has happened to the path since it began"
+    )
+
+
+def show_difference(invocation: Invocation, contents: Contents, how: Storing) -> None:
     """Shows what store() would change."""
     from kvstore.cli.history import show
     from kvstore.client import KeyChange, KeyValue
 
-    with Progress("comparing"):
-        present = _present(invocation, items, how)
-    wanted = {key: KeyValue(key, value, 0, 0, 0, 0) for key, value in items}
-    changes = []
-    for key in sorted(present.keys() | wanted.keys()):
-        before, after = present.get(key), wanted.get(key)
-        if before is None:
-            changes.append(KeyChange(key, None, after, "created", False))
-        elif after is None:
-            changes.append(KeyChange(key, before, None, "deleted", False))
-        elif before.value != after.value and not how.if_absent:
-            changes.append(KeyChange(key, before, after, "changed", False))
-    show.write_difference(invocation, changes, is_planned=True)
-
-
-def _present(invocation: Invocation, items: list[Item], how: Storing) -> dict[bytes, KeyValue]:
-    """Returns the stored keys that the import concerns. Without --replace, the root may have many others."""
-    if how.replace:
-        with invocation.client() as client:
-            return {item.key: item for item in client.walk(how.root)}
-    found: dict[bytes, KeyValue] = {}
-
-    async def get(client: AsyncClient, key: bytes, _value: bytes) -> None:
-        if (item := await client.get(key)) is not None:
-            found[key] = item
-
-    _for_each(invocation, items, how.in_flight, get)
-    return found
+    with invocation.client() as client:
+        changes = _changes(client, contents, how, must_read=True)
+    _name(changes.left_out)
+    shown = [KeyChange(key, changes.present[key], None, "deleted", False) for key in changes.deletes]
+    for key, value in changes.differing().items():
+        before, after = changes.present.get(key), KeyValue(key, value, 0, 0, 0, 0)
+        shown.append(KeyChange(key, before, after, "created" if before is None else "changed", False))
+    show.write_difference(invocation, sorted(shown, key=lambda change: change.key), is_planned=True)
 
 
 class Count:
@@ -102,96 +136,15 @@ class Count:
         self._next = time.monotonic() + PROGRESS_SECONDS
         self._said = False
 
-    def add(self) -> None:
-        """Counts one more acknowledged put."""
-        self.done += 1
+    def reach(self, done: int) -> None:
+        self.done = done
         now = time.monotonic()
-        if now >= self._next:
+        if now >= self._next and done < self.total:
             self._next = now + PROGRESS_SECONDS
             self._said = True
-            output.say(f"{self.done} of {output.counted(self.total, 'key')}")
+            self.say()
 
     def say(self) -> None:
-        """Shows the final count, if any progress was shown before."""
+        """Shows the count, if any progress was shown before."""
         if self._said:
             output.say(f"{self.done} of {output.counted(self.total, 'key')}")
-
-
-class Room:
-    """Limits the bytes of puts that are sent at a time. A client refuses what exceeds its queue. Also, the
-    deadline of a put begins when it is queued, and many large puts would miss it on a slow connection."""
-
-    def __init__(self) -> None:
-        import asyncio
-
-        self._open_bytes = 0
-        self._freed = asyncio.Condition()
-
-    @asynccontextmanager
-    async def of(self, size_bytes: int) -> AsyncIterator[None]:
-        """Waits until there is room. A single put may have any size."""
-        async with self._freed:
-            await self._freed.wait_for(
-                lambda: self._open_bytes + size_bytes <= OPEN_BYTES or not self._open_bytes
-            )
-            self._open_bytes += size_bytes
-        try:
-            yield
-        finally:
-            async with self._freed:
-                self._open_bytes -= size_bytes
-                self._freed.notify_all()
-
-
-def _put_all(invocation: Invocation, items: list[Item], how: Storing, progress: Count) -> list[bytes]:
-    """Returns the keys that --if-absent left out."""
-    from kvstore.client import Compare, Operation
-
-    present: list[bytes] = []
-
-    async def put(client: AsyncClient, key: bytes, value: bytes) -> None:
-        if how.if_absent:
-            txn = client.txn().when(Compare.is_absent(key)).then(Operation.put(key, value))
-            if not (await txn.commit(message=how.message)).succeeded:
-                present.append(key)
-        else:
-            await client.put(key, value, message=how.message)
-        progress.add()
-
-    try:
-        _for_each(invocation, items, how.in_flight, put)
-    except BaseException:
-        total = output.counted(progress.total, "key")
-        output.say(f"stopped after {progress.done} of {total}; import again to go on")
-        raise
-    return sorted(present)
-
-
-def _for_each(
-    invocation: Invocation,
-    items: list[Item],
-    in_flight: int,
-    request: Callable[[AsyncClient, bytes, bytes], Awaitable[None]],
-) -> None:
-    import asyncio
-
-    async def ask_some(client: AsyncClient, left: Iterator[Item], room: Room) -> None:
-        for key, value in left:
-            async with room.of(len(key) + len(value)):
-                await request(client, key, value)
-
-    async def ask_all() -> None:
-        left = iter(items)
-        async with invocation.async_client() as client:
-            room = Room()
-            workers = [
-                asyncio.ensure_future(ask_some(client, left, room)) for _ in range(min(in_flight, len(items)))
-            ]
-            try:
-                await asyncio.gather(*workers)
-            finally:
-                for worker in workers:
-                    worker.cancel()
-                await asyncio.gather(*workers, return_exceptions=True)
-
-    asyncio.run(ask_all())

@@ -29,7 +29,7 @@ from kvstore.client import (
 from kvstore.client.ops.snapshot import TakenSnapshot
 from kvstore.client.ops.txn import TxnResult
 from kvstore.errors import EmptyKey, Fenced, PermissionDenied
-from kvstore.protocol import TXN, prefix_range
+from kvstore.protocol import DELETE, PUT, TXN, prefix_range
 
 PAGE_KEYS = 3  # of a range; small, so that tests cross pages
 
@@ -132,6 +132,7 @@ class FakeClient:
         self._cluster = cluster
         self.cluster = FakeOperator(cluster)
         self.history = FakeHistory(self)
+        self.lowlevel = SimpleNamespace(run=self._run)
         self.counters = Counter(cluster_mismatch=len(cluster.strangers))
 
     def __enter__(self) -> FakeClient:
@@ -225,6 +226,15 @@ class FakeClient:
     def txn(self) -> FakeTransaction:
         return FakeTransaction(self)
 
+    def _run(self, steps: Any) -> Any:
+        """Runs steps that make one transaction."""
+        [tree] = next(steps).decode.args
+        try:
+            steps.send(self.txn().then(*tree.operations).commit())
+        except StopIteration as end:
+            return end.value
+        raise AssertionError("the steps go on")
+
     def compact(self, revision: int) -> CompactResult:
         self._cluster.compacted.append(revision)
         return CompactResult(self._cluster.revision)
@@ -309,7 +319,7 @@ class FakeClient:
 
 
 class FakeTransaction:
-    """Only puts, nested to any depth."""
+    """Only puts, deletes and reads of a key or a prefix, nested to any depth."""
 
     def __init__(self, client: FakeClient) -> None:
         self._client = client
@@ -320,12 +330,17 @@ class FakeTransaction:
         return self
 
     def commit(self, *, message: str = "") -> TxnResult:
-        for kind, *arguments in self._items:
-            if kind == TXN:
-                self._items += msgpack.Unpacker(io.BytesIO(arguments[1]))
-            else:
-                self._client.put(*arguments[:2])
-        return TxnResult(0, True, [])
+        return TxnResult(0, True, [*map(self._apply, self._items)])
+
+    def _apply(self, item: Any) -> Any:
+        kind, first, second, *_ = item
+        if kind == TXN:
+            return TxnResult(0, True, [*map(self._apply, msgpack.Unpacker(io.BytesIO(second)))])
+        if kind == PUT:
+            return self._client.put(first, second)
+        if kind == DELETE:
+            return self._client.delete(first)
+        return self._client.range(first, second) if second else self._client.get(first)
 
 
 class FakeWatch:

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvstore.cli.transfer.replace import replace_tree
+from kvstore.cli.transfer.changes import Contents, Storing, changes_of
+from kvstore.cli.transfer.writing import Writer
 from kvstore.client import Client, QuotaExceeded
 from kvstore.protocol import MAX_PUT_BYTES
 from tests.harness.process_cluster import ProcessCluster
@@ -24,10 +25,11 @@ def client(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterato
 def replace(client: Client, path: str, wanted: dict[bytes, bytes]) -> int:
     """Returns how many revisions it took."""
     before = client.put("/marker", "1").revision
-    told: list[None] = []
-    replace_tree(client, path, wanted, lambda: told.append(None))
+    how = Storing(path, replace=True)
+    writer = Writer(client, changes_of(client, Contents([*wanted.items()]), how), how)
+    writer.write(lambda stored: None)
     assert {item.key: item.value for item in client.walk(path)} == wanted
-    assert len(told) == len(wanted)
+    assert writer.stored == len(wanted)
     return client.put("/marker", "2").revision - before - 1
 
 

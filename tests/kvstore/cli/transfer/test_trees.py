@@ -213,13 +213,6 @@ def test_an_import_that_fits_into_one_transaction_is_one_revision(words, count) 
         assert client.put("/next", "").revision == before + 2
 
 
-def test_an_import_that_fails_says_how_far_it_came(cluster: FakeCluster) -> None:
-    cluster.failure = errors.NoLeader("no leader is known at the moment")
-    data = json.dumps(dict.fromkeys("ab", "x" * 1_000_000)).encode()  # too much for one transaction
-    result = run(cluster, "import", "-", "--format", "json", data=data, expect=exit_codes.NO_LEADER)
-    assert "stopped after 0 of 2 keys; import again to go on" in result.stderr
-
-
 @pytest.mark.full
 def test_an_import_of_large_leaves_is_not_refused_by_its_own_client() -> None:
     """256 puts of 1.5 MB at a time are more than a client lets wait: each attempt ended there."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.cli.transfer import replace
+from kvstore.cli.transfer import writing
+from kvstore.cli.transfer.changes import Contents, Storing, changes_of
 from kvstore.client import Client
 from kvstore.client.history import undo
 from kvstore.client.history.reach import why_short_lived
@@ -21,7 +22,7 @@ def client(monkeypatch):
     for module in (protocol, state_machine):
         monkeypatch.setattr(module, "MAX_DELETE_KEYS", 3)
     monkeypatch.setattr(undo, "KEYS_AT_ONCE", 3)
-    monkeypatch.setattr(replace, "_MAX_OPERATIONS", 3)
+    monkeypatch.setattr(writing, "_MAX_OPERATIONS", 3)
     with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
         cluster.tell_time(1_900_000_000)
         for key in KEYS:
@@ -29,11 +30,16 @@ def client(monkeypatch):
         yield client
 
 
+def replace_with_nothing(client, message):
+    how = Storing("/app", replace=True, message=message)
+    writing.Writer(client, changes_of(client, Contents([]), how), how).write(lambda stored: None)
+
+
 COMMANDS = {
     "tree": lambda client, message: client.delete_tree("/app", message=message),
     "prefix": lambda client, message: client.delete_all("/app/", message=message),
     "plan": lambda client, message: client.history.revert("/app", 1, message=message),
-    "replace": lambda client, message: replace.replace_tree(client, "/app", {}, lambda: None, message),
+    "replace": replace_with_nothing,
 }
 
 

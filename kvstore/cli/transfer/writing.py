@@ -1,0 +1,129 @@
+"""Writes the changes of an import as one change, in as few revisions as it can.
+
+Knows the blocking client and the limits of transactions. Nested transactions let one revision have more
+operations than a single list may have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, Final, TypeAlias
+
+from kvstore.cli.transfer.changes import Changes, Storing
+from kvstore.client import Client, Compare, Operation
+from kvstore.client.history.checks import growth, rights_steps, room_steps
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.kv import put_call
+from kvstore.client.ops.packing import batches_of, in_groups
+from kvstore.client.ops.pieces import Pieces
+from kvstore.client.ops.txn import Tree, transaction_call
+from kvstore.errors import QuotaExceeded
+from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS
+from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_PUT_BYTES
+
+Write: TypeAlias = tuple[bytes, bytes | None]  # None deletes the key
+
+_OPERATION_BYTES: Final = 40  # an upper bound for an operation without its key and value
+_MAX_BYTES: Final = MAX_BODY_BYTES - 4096  # of all operations of a transaction
+# How many operations, and how many transactions of them, are nested in one. Lists within each other may have
+# MAX_TXN_OPERATIONS items together, and all lists MAX_TXN_ITEMS.
+_WIDTHS: Final = (MAX_TXN_OPERATIONS - 18, 10)
+_MAX_OPERATIONS: Final = MAX_TXN_ITEMS - 8 * 11
+_PIECE_KEYS: Final = 4096  # a revision publishes no more events
+_GUARDED_PARTS: Final = 3  # with --if-absent, each put lies in a transaction of its own, with a compare
+
+
+class Writer:
+    """The writes of one import, and how far they have come. Owned by the command."""
+
+    def __init__(self, client: Client, changes: Changes, how: Storing) -> None:
+        """Divides the changes into revisions. Several are checked against rights and quotas."""
+        self._client, self._changes, self._how = client, changes, how
+        self.pieces = Pieces(how.message)
+        self.batches = self._divided()
+        self.stored = len(changes.puts) - sum(key in changes.puts for key in self.written_keys())
+        self.deleted = 0
+        self.overtaken: list[bytes] = []  # with --if-absent, the keys that another writer has created first
+        self.is_waiting = False  # for the answer to a write
+
+    def written_keys(self) -> list[bytes]:
+        return [key for batch in self.batches for key, _value in batch]
+
+    def write(self, on_progress: Callable[[int], None]) -> None:
+        """Calls `on_progress` after each revision, with the number of the file's keys that are stored."""
+        for batch in self.batches:
+            has_room = self._size_of(batch[0]) + MAX_MESSAGE_BYTES < MAX_PUT_BYTES
+            steps = self.pieces.write_steps(
+                self._call(batch), is_last=batch is self.batches[-1], has_room=has_room
+            )
+            self.is_waiting = True
+            result = self._client.lowlevel.run(steps)
+            overtaken = self._overtaken(batch, result) if self._how.if_absent else []
+            deleted = sum(value is None for _key, value in batch)
+            self.overtaken += overtaken
+            self.deleted += deleted
+            self.stored += len(batch) - deleted - len(overtaken)
+            self.is_waiting = False
+            on_progress(self.stored)
+
+    def _divided(self) -> list[list[Write]]:
+        changes, most = self._changes, _MAX_OPERATIONS // (_GUARDED_PARTS if self._how.if_absent else 1)
+        deletes: list[Write] = [(key, None) for key in changes.deletes]
+        if not self._how.replace:
+            # Equal values are put, too, where that costs no revision: watchers see the whole file.
+            if len(whole := self._batches([*changes.puts.items(), *deletes], most)) <= 1:
+                return whole
+            if len(self._batches(changes.puts.items(), most)) > 1:
+                most = min(most, _PIECE_KEYS)
+        # Deletes come last, so that an interruption leaves no reader with neither the old keys nor the new.
+        writes = [*changes.differing().items(), *deletes]
+        if len(batches := self._batches(writes, most)) <= 1:
+            return batches
+        most = most if self._how.replace else min(most, _PIECE_KEYS)
+        self._client.lowlevel.run(rights_steps([key for key, _value in writes]))
+        growths = {key: growth(key, changes.before(key), value) for key, value in writes}
+
+        def within_quotas() -> list[list[Write]]:
+            batches = self._batches(writes, most)
+            self._client.lowlevel.run(room_steps([[growths[key] for key, _ in each] for each in batches]))
+            return batches
+
+        try:
+            return within_quotas()
+        except QuotaExceeded:
+            writes.sort(key=lambda write: growths[write[0]])  # first those that make room
+            return within_quotas()
+
+    def _batches(self, writes: Iterable[Write], most: int) -> list[list[Write]]:
+        return [*batches_of(writes, self._size_of, most_writes=most, most_bytes=_MAX_BYTES)]
+
+    def _size_of(self, write: Write) -> int:
+        key, value = write
+        if self._how.if_absent:
+            return _GUARDED_PARTS * _OPERATION_BYTES + 2 * len(key) + len(value or b"")
+        return _OPERATION_BYTES + len(key) + len(value or b"")
+
+    def _call(self, batch: list[Write]) -> Call:
+        operations = [
+            Operation.delete(key) if value is None else Operation.put(key, value) for key, value in batch
+        ]
+        key, value = batch[0]
+        if self._how.if_absent:
+            if len(batch) == 1:
+                return transaction_call(Tree((Compare.is_absent(key),), tuple(operations)))
+            operations = [
+                Operation.nested([Compare.is_absent(key)], [put])
+                for (key, _value), put in zip(batch, operations, strict=True)
+            ]
+        elif value is not None and self._size_of(batch[0]) > _MAX_BYTES:
+            return put_call(key, value, False, lease=0)  # only a plain put has room for the largest values
+        for width in _WIDTHS:
+            operations = in_groups(operations, width)
+        return transaction_call(Tree((), tuple(operations)))
+
+    @staticmethod
+    def _overtaken(batch: list[Write], result: Any) -> list[bytes]:
+        guarded = [result]
+        for _level in range(len(_WIDTHS) + 1 if len(batch) > 1 else 0):
+            guarded = [each for group in guarded for each in group.results]
+        return [key for (key, _value), each in zip(batch, guarded, strict=True) if not each.succeeded]
