@@ -25,6 +25,7 @@ from actors import (
 )
 from actors.reserve import with_reserve
 from kvstore.backup.restorable_check import CheckedRestore
+from kvstore.gateway.alarms.memory_alarm import reserve_of
 from kvstore.gateway.cluster.clocks import Clocks
 from kvstore.gateway.cluster.gossip import GossipSettings
 from kvstore.gateway.cluster.peers import Announce
@@ -182,6 +183,9 @@ def _make_sources(applier: StoreApplier, transport: Transport, gauge: MemoryGaug
         def memory() -> MemoryUse:
             headroom.tidy()
             now = gauge.read()
+            # What a flood of requests has left in the heap must not keep puts refused for good.
+            if now.free_bytes < reserve_of(now.most_bytes) * 9 // 8 and headroom.return_freed():
+                now = gauge.read()
             return MemoryUse(now.own_bytes, now.free_bytes, applier.stored_bytes(), now.others_bytes)
 
         sources.memory = memory

@@ -60,11 +60,17 @@ class Headroom:
 
     def _read(self, now: float) -> None:
         self._free_bytes, self._read_at = self._gauge.read().free_bytes, now
-        if self._free_bytes < _RESERVE_BYTES and now >= self._return_at:
-            began = process_time()
-            self._collect()
-            with suppress(AttributeError):  # glibc keeps freed memory for this process alone
-                ctypes.CDLL(None).malloc_trim(0)
+        if self._free_bytes < _RESERVE_BYTES and self.return_freed():
             self._free_bytes = self._gauge.read().free_bytes
-            # A large heap takes long.
-            self._return_at = now + max(_RETURN_SECONDS, 20 * (process_time() - began))
+
+    def return_freed(self) -> bool:
+        """Gives freed memory back to the system. Returns False if that was done only a moment ago."""
+        if (now := monotonic()) < self._return_at:
+            return False
+        began = process_time()
+        self._collect()
+        with suppress(AttributeError):  # glibc keeps freed memory for this process alone
+            ctypes.CDLL(None).malloc_trim(0)
+        # A large heap takes long.
+        self._return_at = now + max(_RETURN_SECONDS, 20 * (process_time() - began))
+        return True
