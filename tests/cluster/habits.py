@@ -165,7 +165,10 @@ class Visitor:
     def _other_copy(
         self, context: zmq.Context, client: str, slow_moment: Callable[[], None]
     ) -> Iterator[None]:
-        """Its request has the first id of this program, and an answer that fits none of this program's."""
+        """A predecessor leaves a request open, whose id is this program's first, and whose answer fits none.
+
+        A twin has none open: the protocol says that the newer of two open connections may get its answer.
+        """
         if not self._habit.before:
             yield
             return
@@ -173,13 +176,12 @@ class Visitor:
             other.connect(client)
             if other.poll(5000, zmq.POLLOUT):
                 other.send(request("stale", 0, 0))
-                other.poll(1000)  # the connection stands, unless the node refuses routing ids
-                if self._habit.before == "predecessor":
-                    slow_moment()
+                other.poll(int(1000 * SILENCE_SECONDS))  # a result, or the refusal of its routing id
+            if self._habit.before == "predecessor":
+                slow_moment()
                 with suppress(zmq.Again):
                     other.send(frame(READ, 1, [16, b"/none", b"", 0, 0, 0]), zmq.DONTWAIT)
                 time.sleep(0.05)
-            if self._habit.before == "predecessor":
                 other.close()
                 time.sleep(0.05)
             yield
