@@ -34,6 +34,12 @@ async def _end_lease(client: AsyncClient, given: Given) -> Found:
     lease = given.data("id")  # as text: it has too many digits for a JavaScript number
     if not (lease.isdigit() and len(lease) < 20):
         raise ValueError("id: expected the number of a lease")
+    if given.has("count"):  # of the keys that the user has seen
+        count = (await client.lease_info(int(lease))).key_count
+        if count > given.get("count", int):
+            raise Refusal(
+                409, "conflict", "the lease has more keys now, so it was not ended: look at it again"
+            )
     await client.revoke_lease(int(lease))
     return {}
 

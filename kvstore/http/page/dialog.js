@@ -17,6 +17,7 @@ export class Dialog {
   #opener = document.activeElement;
   #trouble = make("div", {});
   #isBusy = false;
+  #mayBeSaved = false; // a change was sent, and its outcome is unknown
 
   /** `hasWork` tells whether closing would lose what somebody typed. */
   constructor(hasWork = () => false) {
@@ -25,6 +26,8 @@ export class Dialog {
     tell(); // the last result would be taken for that of this dialog
     this.hasWork = hasWork;
     this.#element.onkeydown = (event) => {
+      // A held Enter key would confirm a step that nobody has read.
+      if (event.key === "Enter" && event.repeat && event.target.tagName !== "TEXTAREA") event.preventDefault();
       if (event.key !== "Escape") return;
       event.preventDefault();
       this.#cancel();
@@ -85,6 +88,7 @@ export class Dialog {
     try {
       await run();
     } catch (error) {
+      this.#mayBeSaved ||= error.message.includes("may have been made");
       const ended = { message: "your session had ended, so nothing was changed. You can try again now" };
       update(this.#trouble, refusal(error.reason === "login" ? ended : error));
     }
@@ -104,7 +108,8 @@ export class Dialog {
       focused.focus();
     });
     this.#trouble.replaceChildren(make("div", { class: "refusal actions", role: "alert" },
-      "Your edit is not saved.", stay, button("Discard it", () => this.close())));
+      this.#mayBeSaved ? "Your edit may have been saved: look at the key." : "Your edit is not saved.",
+      stay, button("Discard it", () => this.close())));
     stay.focus();
   }
 

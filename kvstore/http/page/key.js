@@ -115,11 +115,12 @@ export class KeyView {
     return revision ? this.#path(revision) : "";
   }
 
-  /** Reads what the value is compared with. */
+  /** Reads what the value is compared with. It is read again while it is shown, because a purge may end it. */
   async #readBase() {
     const path = this.#basePath();
-    if (path === this.#base.of) return;
+    if (path === this.#base.of && !this.#base.record) return;
     const answer = path ? await ask(path).catch(() => null) : null; // it may be compacted
+    if (path !== this.#basePath()) return;
     this.#base = { of: path, record: answer?.record };
     this.#render();
   }

@@ -68,7 +68,7 @@ function endButton({ id, owner, count: total, keys }) {
     ],
     action: "End the lease",
     isRisky: true,
-    run: () => send("api/leases/end", { id }),
+    run: () => send("api/leases/end", { id, count: total }),
     done: `Lease ${id} has ended.`,
   });
   return button("End the lease", end, { "aria-label": `End the lease ${id}` });

@@ -139,7 +139,8 @@ def test_an_admin_operates(world: World, site: Site) -> None:
     boss.ok("locks/free", {"name": "/locks/b", "token": tokens[0]})
     assert boss.ask("locks/free", {"name": "/locks/b", "token": tokens[0]}).refusal == (409, "conflict")
     assert [each in root.leases().ids for each in leases] == [False, True]
-    boss.ok("leases/end", {"id": str(leases[1])})
+    assert boss.ask("leases/end", {"id": str(leases[1]), "count": 0}).refusal == (409, "conflict")
+    boss.ok("leases/end", {"id": str(leases[1]), "count": 1})
     assert boss.ask("leases/end", {"id": str(leases[1])}).refusal == (404, "gone")
     Schedule(root, "report", 3600).claim()
     for verb, state in (("pause", (True, False)), ("run", (True, True)), ("resume", (False, True))):

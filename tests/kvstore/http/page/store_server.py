@@ -133,6 +133,12 @@ class StoreServer:
 
         asyncio.run_coroutine_threadsafe(change(), self._loop).result(10)
 
+    def purge(self, key: str) -> None:
+        async def change() -> None:
+            await self.client.history.purge(key)
+
+        asyncio.run_coroutine_threadsafe(change(), self._loop).result(30)
+
     def __enter__(self) -> StoreServer:
         self._cluster.__enter__()
         self._thread.start()

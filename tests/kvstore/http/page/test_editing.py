@@ -89,6 +89,29 @@ def test_a_reader_has_no_buttons_meets_no_errors_and_leaves_nothing_behind(site,
     assert person.faults(401) == []
 
 
+def test_a_held_enter_key_saves_nothing_and_a_lost_answer_is_not_called_unsaved(site, ann):
+    site.root.put("/shop/held", "stored")
+    open_key(ann, "/shop/held")
+    ann.click("Edit")
+    ann.type("value", "typed")
+    ann.click("Review")
+    ann.sees("+ typed")
+    ann.run("window.posts = 0; window.realFetch = fetch")
+    ann.run(
+        "window.fetch = (path, options) => options.method === 'POST' "
+        "? Promise.reject(new Error(++window.posts)) : realFetch(path, options); "
+        "document.querySelector('dialog .main').focus()"
+    )
+    enter = {"key": "Enter", "code": "Enter", "windowsVirtualKeyCode": 13, "text": "\r"}
+    ann.call("Input.dispatchKeyEvent", type="keyDown", autoRepeat=True, **enter)
+    ann.click("Save")
+    ann.sees("may have been made")
+    assert ann.run("window.posts") == 1
+    ann.click("Cancel")
+    ann.sees("may have been saved")
+    ann.click("Discard it")
+
+
 def test_an_edit_outlasts_the_session_and_is_shown_to_its_user_alone(site, ann):
     def end_the_session() -> None:
         site.root.users.set_password("ann", hashed(PASSWORD))

@@ -320,3 +320,15 @@ def test_a_difference_has_the_fewest_lines(page):
         ).get_matching_blocks()
         found = sum(mark == " " for mark, _ in lines)
         assert found >= sum(block.size for block in common) or len(lines) > 1000
+
+
+def test_an_open_page_forgets_a_purged_value(browser: Browser) -> None:
+    with StoreServer() as server:  # one of its own, because a purge compacts the store
+        server.put("/token", "hunter2")
+        server.put("/token", "harmless")
+        browser.open(server.address + "#keys/token")
+        browser.wait_for("document.querySelector('[data-key=difference]')?.innerText.includes('hunter2')")
+        server.purge("/token")
+        browser.wait_for("!document.body.innerText.includes('hunter2')")
+        assert "harmless" in browser.run("document.body.innerText")
+        browser.open("about:blank")
