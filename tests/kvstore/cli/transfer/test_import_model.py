@@ -200,3 +200,19 @@ def test_an_export_names_exactly_the_keys_that_an_import_does_not_give_back(stor
     assert not store.run("import", "-", "--format", read_as, "--prefix", "/p", data=exported.stdout).exit_code
     lost = {key for key, _value in before.items() - store.state().items()}
     assert set(re.findall(r"^(\S+): an import of this file", exported.stderr, re.MULTILINE)) == lost
+
+
+@pytest.mark.parametrize("words", [(), ("--replace",), ("--if-absent",)])
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_one_undo_takes_all_pieces_of_an_import_back(store, tiny, monkeypatch, words, is_interrupted):
+    def stop_late(_count, done):
+        if is_interrupted and done > 6:
+            raise KeyboardInterrupt
+
+    store.take({"a": "old", "list": ["x", "y", "z"]})
+    before, revision = store.state(), store.revision()
+    monkeypatch.setattr(storing.Count, "reach", stop_late)
+    store.take({**dict.fromkeys("abcdefghijklmn", "new"), "list": ["w"]}, *words)
+    assert store.revision() > revision + 1
+    undone = store.run("undo", str(revision + 1), "--yes")
+    assert (undone.exit_code, store.state()) == (0, before), undone.output
