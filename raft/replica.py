@@ -98,6 +98,7 @@ class Replica(CommandApi, OperatorApi):
         """
         if node_id not in members:
             raise _NoMember(f"{node_id!r} is not among the members {sorted(members)}: use one of these names")
+        check_names(members)
         members = {name: with_scheme(address) for name, address in members.items()}
         if keys is not None and transport is not None:
             raise ValueError("`keys` cannot encrypt a transport of your own: leave one of the two out")

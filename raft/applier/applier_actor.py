@@ -504,7 +504,10 @@ class ApplierActor(Actor):
     def _report(self, message: QueryStatus) -> None:
         about = {"applied_index": self.applied_index, **self._state_check.status()}
         fields = {**message.fields, **about, **self._machine.status()}
-        self.send_local("gateway", StatusReport(message.ticket, fields, message.metrics))
+        self._send_status(StatusReport(message.ticket, fields, message.metrics))
+
+    def _send_status(self, report: StatusReport) -> None:
+        self.send_local("gateway", report)
 
     def _change_role(self, message: RoleChanged) -> None:
         self._housekeeping.lead(message.role == Role.LEADER.value, message.last_index)

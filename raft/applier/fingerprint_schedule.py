@@ -102,7 +102,7 @@ class StateCheck:
         if index < self.least_index:
             return
         try:
-            fingerprint = self._fingerprint()
+            fingerprint = self._fingerprint() % (1 << 64)  # that of hash() has a sign
         except StateDamaged as damage:
             self.verdict = self.judge_damage(index, damage)
         else:

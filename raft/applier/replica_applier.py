@@ -13,7 +13,7 @@ from functools import partial
 from itertools import chain
 from typing import Any, Final
 
-from raft.actor_messages import Committed, Propose
+from raft.actor_messages import Committed, Propose, StatusReport
 from raft.applier.applier_actor import ApplierActor
 from raft.applier.sessions import Session, SessionRestorer, Sessions
 from raft.applier.state_scan import StateScan
@@ -145,6 +145,10 @@ class ReplicaApplier(ApplierActor):
         if bodies := self._housekeeping.due(now):
             self.send_local("replication", Propose([], [], [stamped(body, self.version) for body in bodies]))
 
+    def _send_status(self, report: StatusReport) -> None:
+        """The machine's status may have values that no message can carry."""
+        self.hand_over("gateway", replace(report, fields=_copied(report.fields)))
+
     def _follow_session(self) -> None:
         own_id = self._sessions.id_of(self._session_name)
         self._own = self._sessions.by_id.get(own_id)
@@ -224,6 +228,15 @@ class ReplicaApplier(ApplierActor):
         if self._scans is not None:
             self._scans.drop()
         super()._retire(mark)
+
+
+def _copied(value: Any) -> Any:
+    """Another thread gets it, while commands go on. Tuples become lists, as in a message."""
+    if isinstance(value, dict):
+        return {key: _copied(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [*map(_copied, value)]
+    return value.copy() if isinstance(value, set | bytearray) else value
 
 
 def _filled(answers: Sequence[Any]) -> list[Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raft import ConfigurationRefused, MemoryStorage, Rehearsal
 from raft.actor_messages import Reason
 from raft.core.errors import (
     ConflictWithLeader,
@@ -19,7 +20,7 @@ from raft.core.errors import (
 from raft.core.raft_config import RaftConfig
 from raft.proposer.commands_in_flight import Abandonment, Command, Stage
 from raft.replica import Replica, ReplicaSettings
-from tests.raft.replicas import HandCluster
+from tests.raft.replicas import Adder, HandCluster
 
 
 class Diary:
@@ -349,3 +350,20 @@ def test_deadlines_are_judged_while_new_commands_keep_coming() -> None:
         leader.propose(b"1")
         cluster.step()
     assert first.is_over
+
+
+def test_no_status_or_fingerprint_of_a_machine_ends_its_replica():
+    class Odd(Adder):
+        def status(self):
+            return {"by_priority": {1: (2**70, {"a"})}}
+
+        def fingerprint(self):
+            return -self.total - 1
+
+    with Rehearsal(Odd, seed=1) as world:
+        assert world.finish(world.leader().status())["by_priority"] == {1: [2**70, {"a"}]}
+
+
+def test_a_name_that_no_log_can_hold_is_refused_at_once():
+    with pytest.raises(ConfigurationRefused, match="not a valid name"):
+        Replica("", Adder(), members={"": "memory://n1"}, storage=MemoryStorage())
