@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvstore.cli import output
 from kvstore.cli.params import POSITIVE
 from kvstore.errors import Compacted, FutureRevision
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES
@@ -88,3 +91,12 @@ def explained() -> Iterator[None]:
     except FutureRevision as error:
         newest = error.current_revision
         raise FutureRevision(f"that revision does not exist yet: the newest is {newest}", newest) from None
+
+
+def name_way_back(path: bytes, revision: int, *, is_prefix: bool = False) -> None:
+    """Is for a command that took several revisions after `revision`, and could not mark them all."""
+    words = ["assent", "revert", os.fsdecode(path), "--to", str(revision), *["--prefix"] * is_prefix]
+    output.say(
+        "assent: a long message or value left no room to mark the revisions of this command, so an undo may "
+        f"take only a part of it. `{shlex.join(words)}` takes it all back"
+    )

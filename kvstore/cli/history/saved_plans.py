@@ -124,13 +124,23 @@ class SavedPlans:
         if earlier and {each.key for each in earlier.plan.changes} >= {
             each.key for each in saved.plan.changes
         }:
-            return file
+            if not saved.typed:
+                return file
+            saved = earlier._replace(typed=saved.typed, time=saved.time)
         make_durable_directory(file.parent, 0o700)
         if earlier is None:  # somebody has deleted a plan, and left its notes
             WrittenInFile(file).forget()
         with durable_file(file) as written:  # only its owner reads it
             written.write(encode(saved))
         return file
+
+    def end(self, saved: Saved) -> None:
+        """Keeps the values of a plan that has reached its end, but lets its words mean a new moment."""
+        try:
+            with durable_file(self.file(saved.plan.revision)) as written:
+                written.write(encode(saved._replace(typed="", time="")))
+        except OSError as error:
+            output.say(f"assent: delete this file before you revert with the same words again: {error}")
 
     def delete(self, revision: int) -> None:
         """Also deletes what a command left that was killed while it saved this plan."""

@@ -19,7 +19,7 @@ from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.history import show, show_plan
 from kvstore.cli.history.look import PREFIX, keys_of
 from kvstore.cli.history.saved_plans import Saved, SavedPlans, WrittenInFile
-from kvstore.cli.moments import MESSAGE, Moment, explained
+from kvstore.cli.moments import MESSAGE, Moment, explained, name_way_back
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
@@ -32,6 +32,7 @@ from kvstore.client.history.spans import Keys
 from kvstore.client.history.spans import keys_of as keys_of_path
 from kvstore.client.history.undo import revisions_of, settle_steps, without_written
 from kvstore.client.history_results import CHANGED_SINCE, JOB, LEASED, Skipped, change_of
+from kvstore.client.ops.pieces import has_room_for_mark
 from kvstore.errors import AssentError, Compacted, PermissionDenied, QuotaExceeded
 from kvstore.protocol import prefix_range, range_body, split_results
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
@@ -62,7 +63,9 @@ class _TypedMoment(Moment):
 def _consent(command: Callable[..., None]) -> Callable[..., None]:
     dry_run = click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
     jobs = click.option("--jobs", is_flag=True, help="Also take back the state of schedules and queues.")
-    strict = click.option("--strict", is_flag=True, help="End with code 10 if any key is left out.")
+    strict = click.option(
+        "--strict", is_flag=True, help="End with code 10 if the plan warns or leaves a key out."
+    )
     return YES(dry_run(jobs(strict(MESSAGE(command)))))
 
 
@@ -270,7 +273,7 @@ def _name_unfinished(plans: SavedPlans, command: Callable[[int], str], own_revis
     for revision in plans.revisions():
         if revision != own_revision:
             remedy = f"`{command(revision)}` finishes it, or delete {plans.file(revision)}"
-            output.say(f"assent: another revert of this path was interrupted: {remedy}")
+            output.say(f"assent: another revert of this path is unfinished: {remedy}")
 
 
 def _present_revision(client: Client, root: bytes) -> int:
@@ -334,6 +337,9 @@ def _carry_out(ctx: click.Context, client: Client, repair: _Repair, consent: Con
         left_out = output.counted(len(applied.skipped) + applied.unseen, "key")
         output.say(f"assent: not all is as wanted: {left_out} left out")
         code = exit_codes.REFUSED
+    elif applied is not None and consent.strict and plan.warning:
+        output.say("assent: not all may be as wanted: the plan has a warning")
+        code = exit_codes.REFUSED
     ctx.exit(code)
 
 
@@ -382,6 +388,9 @@ def _apply(client: Client, repair: _Repair, message: str) -> Applied:
         for note in getattr(error, "__notes__", ()):
             output.say(f"assent: {note}")
         raise
+    if len(applied.revisions) > 1 and not has_room_for_mark(message):
+        prefix = os.path.commonprefix(applied.done)  # noqa: RUF071 - keys, which need not be paths
+        name_way_back(prefix or b"/", applied.revisions[0] - 1, is_prefix=bool(prefix))
     if is_saved:
         _forget(plans, plan.revision, applied)
         if repair.must_be_whole and isinstance(plan.written, WrittenInFile):
@@ -406,5 +415,6 @@ def _forget(plans: SavedPlans, revision: int, applied: Applied) -> None:
     saved = plans.load(revision) if conflicts else None
     if saved and any(change.key in conflicts for change in saved.plan.changes):
         output.say(f"{plans.file(revision)} stays for the keys that were changed since. You may delete it")
+        plans.end(saved)
     else:
         plans.delete(revision)

@@ -39,7 +39,7 @@ from kvstore.client.history_results import (
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.packing import batches_of, in_groups
-from kvstore.client.ops.pieces import Pieces
+from kvstore.client.ops.pieces import PLAN_KEYS, Pieces
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.ops.upkeep import pin_call
 from kvstore.client.results import KeyValue, PutResult
@@ -49,7 +49,7 @@ from kvstore.protocol.history import is_purged
 from kvstore.protocol_codes import MAX_BODY_BYTES, MAX_MESSAGE_BYTES, MAX_PIN_SECONDS, MAX_TXN_OPERATIONS
 
 # A key takes three of a transaction's MAX_TXN_ITEMS, and the lists of all levels share MAX_TXN_OPERATIONS.
-KEYS_AT_ONCE: Final = 2700
+KEYS_AT_ONCE: Final = PLAN_KEYS
 _KEYS_IN_GROUP: Final = 60
 _BYTES_AT_ONCE: Final = 1_400_000
 _OVERHEAD_BYTES: Final = 48  # of a key's compare and write
@@ -321,7 +321,7 @@ def _batch_steps(
     except TooLarge:
         if len(batch) > 1 or batch[0].after is None:
             raise
-        revision, outcomes = yield from _unguarded_steps(batch[0], batch[0].after.value)
+        revision, outcomes = yield from _unguarded_steps(batch[0], batch[0].after.value, pieces)
     written.note(keys, revision)
     if any(outcomes):
         applied.revisions.append(revision)
@@ -337,7 +337,7 @@ def _conflicts_steps(unwritten: list[KeyChange], applied: Applied) -> Steps[None
     applied.skipped.extend(Skipped(change.key, CHANGED_SINCE) for change in conflicts)
 
 
-def _unguarded_steps(change: KeyChange, value: bytes) -> Steps[tuple[int, list[bool]]]:
+def _unguarded_steps(change: KeyChange, value: bytes, pieces: Pieces) -> Steps[tuple[int, list[bool]]]:
     """Writes a value that leaves no room for a compare in its request.
 
     The put returns what it has replaced. If somebody wrote that after the look before it, it is put back.
@@ -345,7 +345,9 @@ def _unguarded_steps(change: KeyChange, value: bytes) -> Steps[tuple[int, list[b
     key, seen = change.key, _revision_of(change.before)
     if _revision_of((yield kv.get_call(key, "linearizable"))) != seen:
         return 0, [False]
-    put: PutResult = yield kv.put_call(key, value, True)
+    put: PutResult = yield from pieces.write_steps(
+        kv.put_call(key, value, True), is_last=False, has_room=False
+    )
     if _revision_of(theirs := put.previous) == seen:
         return put.revision, [True]
     if theirs is None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
 from kvstore.client.history_results import Piece
 from kvstore.client.ops.call import Call
@@ -15,7 +15,19 @@ from kvstore.client.ops.messages import check_message, noted, noted_steps
 from kvstore.client.results import PutResult
 from kvstore.client.steps import Steps
 from kvstore.errors import UpgradeNeeded
-from kvstore.protocol_codes import MAX_MESSAGE_BYTES
+from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_TXN_ITEMS
+
+# The most keys in a piece.
+PLAN_KEYS: Final = 2700  # a key takes three of a transaction's items
+IMPORT_KEYS: Final = 4096  # a revision publishes no more events
+TRANSACTION_KEYS: Final = MAX_TXN_ITEMS - 8 * 11  # the other items are the nested transactions
+GUARDED_PARTS: Final = 3  # with --if-absent, each put lies in a transaction of its own, with a compare
+_LONGEST_MARK: Final = Piece("0" * 8, 99_999, is_last=True)
+
+
+def has_room_for_mark(message: str) -> bool:
+    """The answer is the same for all pieces of a command, so that they are all marked, or none is."""
+    return len(_LONGEST_MARK.behind(message).encode()) <= MAX_MESSAGE_BYTES
 
 
 class Pieces:
@@ -25,6 +37,7 @@ class Pieces:
         check_message(message)
         self.message = message
         self.revisions: list[int] = []  # of the writes that have changed something
+        self.are_marked = has_room_for_mark(message)  # all of them, so far
         self._change = os.urandom(4).hex()
 
     def write_steps(self, call: Call, *, is_last: bool, has_room: bool = True) -> Steps[Any]:
@@ -35,11 +48,12 @@ class Pieces:
         result = yield from self._noted_steps(call, is_last) if has_room else _plain_steps(call, "")
         if _has_written(result):
             self.revisions.append(result.revision)
+            self.are_marked &= has_room
         return result
 
     def _noted_steps(self, call: Call, is_last: bool) -> Steps[Any]:
         marked = Piece(self._change, len(self.revisions) + 1, is_last).behind(self.message)
-        if (self.revisions or not is_last) and len(marked.encode()) <= MAX_MESSAGE_BYTES:
+        if (self.revisions or not is_last) and has_room_for_mark(self.message):
             with suppress(UpgradeNeeded):  # cluster version 2 has no messages
                 return (yield noted(call, marked))
         return (yield from _plain_steps(call, self.message))

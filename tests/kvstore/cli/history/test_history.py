@@ -441,6 +441,25 @@ def test_the_same_words_for_a_time_mean_the_same_moment_only_for_a_while(desk, m
     assert desk.values == wanted
 
 
+def test_a_revert_that_has_reached_its_end_keeps_no_moment(desk, monkeypatch):
+    _, _, file = interrupted(desk, monkeypatch, "revert ~ --to {time} -y")
+    file.write_bytes(saved_plans.encode(saved_plans.decode(file.read_bytes())._replace(typed="now")))
+    with monkeypatch.context() as patch:
+        patch.setattr(undo, "_ask", lambda may_ask: desk.put("f", "meanwhile") and exit_codes.OK)
+        desk("revert ~ --to now", expect=exit_codes.REFUSED)
+    assert file.exists() and "This finishes" not in desk("revert ~ --to now --dry-run").stderr
+
+
+def test_unmarked_pieces_name_their_revert_and_fail_a_strict_undo(desk, monkeypatch):
+    monkeypatch.setattr(plans, "KEYS_AT_ONCE", 1)
+    before = desk.put("a", "1") - 1
+    last = desk.put("b", "2") + 2
+    said = desk(f"revert ~ --to {before} -y -m {'x' * 220}").stderr
+    assert "one piece" in desk(f"undo {last} -y --strict", expect=exit_codes.REFUSED).stderr
+    desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
+    assert desk.values == {"a": b"1", "b": b"2"}
+
+
 def test_a_plan_that_a_quota_would_refuse_says_so_before_anybody_agrees(desk):
     desk.put("a", "1")
     desk.put("b", "2")

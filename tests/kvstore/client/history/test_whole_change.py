@@ -124,3 +124,49 @@ def test_a_time_that_a_restore_has_lost_names_no_keys_but_bounds_a_log(cluster, 
     assert [client.history.as_of(at(each), "/app").get("/app/0").value for each in (1, 5)] == [b"1", b"2"]
     assert client.history.log("/app", until=at(3)).entries[0].revision == last
     assert len(client.history.log("/app", since=at(3)).entries) == 1
+
+
+@pytest.mark.parametrize("length", [212, 213, 220, 256])
+def test_all_pieces_are_marked_or_each_gets_a_warning(client, length):
+    last = client.delete_all("/app/", message="x" * length).revision
+    plans = [client.history.plan_undo(each) for each in range(last - 2, last + 1)]
+    assert {(len(each.changes) == 7, bool(each.warning)) for each in plans} == {(length <= 212, length > 212)}
+
+
+def test_one_revision_with_a_long_message_gets_no_warning(client):
+    assert not client.history.plan_undo(client.put("/a", "", message="x" * 256).revision).warning
+
+
+@pytest.mark.parametrize("place", [1, 2])
+def test_a_piece_whose_value_left_no_room_for_a_mark_is_taken_too(client, monkeypatch, place):
+    monkeypatch.setattr(whole_change, "_FULL_BYTES", 100)
+    revisions = []
+    for number in (1, 2, 3):
+        mark = "" if number == place else Piece("0123abcd", number, number == 3).behind("")
+        revisions.append(client.put(f"/b/{number}", "" if mark else "x" * 100, message=mark).revision)
+    assert client.history.plan_undo(revisions[-1]).pieces == tuple(revisions)
+
+
+def test_pieces_are_found_beyond_the_prefixes_that_a_user_may_read(client, monkeypatch):
+    def seek(prefix, *arguments):
+        if prefix in (b"", b"/"):
+            raise errors.PermissionDenied("no right")
+        return whole_seek(prefix, *arguments)
+
+    whole_seek = whole_change._seek_steps
+    monkeypatch.setattr(whole_change, "_seek_steps", seek)
+    revisions = []
+    for number, key in enumerate(["/a", "/a/x", "/b/x"], 1):
+        revisions.append(
+            client.put(key, "", message=Piece("0123abcd", number, number == 3).behind("")).revision
+        )
+        client.put("/other", "")
+    assert {client.history.plan_undo(each).pieces for each in revisions} == {tuple(revisions)}
+
+
+def test_the_undo_of_a_repeat_warns_of_the_unfinished_change_before_it(client):
+    first = client.put("/app/0", "", message=Piece("0123abcd", 1, False).behind("")).revision
+    repeat = client.delete_all("/app/").revision
+    assert f"undo {first}`" in client.history.plan_undo(repeat).warning
+    client.put("/app/1", "", message=Piece("0123abcd", 2, True).behind(""))
+    assert not client.history.plan_undo(repeat).warning
