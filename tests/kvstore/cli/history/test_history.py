@@ -20,6 +20,7 @@ from kvstore.cli.admin import wal
 from kvstore.cli.history import saved_plans, undo
 from kvstore.client import Client, KeyValue
 from kvstore.client.history import undo as plans
+from kvstore.client.ops import tree
 from kvstore.protocol import history
 from tests.harness.bodies import keep_body
 from tests.harness.file_calls import FileCalls
@@ -458,6 +459,19 @@ def test_unmarked_pieces_name_their_revert_and_fail_a_strict_undo(desk, monkeypa
     assert "one piece" in desk(f"undo {last} -y --strict", expect=exit_codes.REFUSED).stderr
     desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
     assert desk.values == {"a": b"1", "b": b"2"}
+
+
+@pytest.mark.parametrize("typed", ["del --recursive ~", "del --prefix ~/"])
+def test_a_delete_without_room_for_marks_names_its_revert(desk, monkeypatch, typed):
+    def in_two_pieces(*arguments):
+        return (yield from delete(*arguments))._replace(pieces=2)
+
+    delete = tree._delete_steps
+    monkeypatch.setattr(tree, "_delete_steps", in_two_pieces)
+    desk.put("a", "1")
+    said = desk(f"{typed} -m {'x' * 220}").stderr
+    desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
+    assert desk.values == {"a": b"1"}
 
 
 def test_a_plan_that_a_quota_would_refuse_says_so_before_anybody_agrees(desk):

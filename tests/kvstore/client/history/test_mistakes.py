@@ -11,7 +11,8 @@ from contextlib import suppress
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.cli.transfer import replace
+from kvstore.cli.transfer import writing
+from kvstore.cli.transfer.changes import Contents, Storing, changes_of
 from kvstore.client import Client
 from kvstore.client.history import undo
 from kvstore.client.ops.call import each_call
@@ -28,7 +29,7 @@ def client(monkeypatch):
     for module in (protocol, state_machine):
         monkeypatch.setattr(module, "MAX_DELETE_KEYS", 4)
     monkeypatch.setattr(undo, "KEYS_AT_ONCE", 3)
-    monkeypatch.setattr(replace, "_MAX_OPERATIONS", 3)
+    monkeypatch.setattr(writing, "_MAX_OPERATIONS", 3)
     monkeypatch.setattr(reads, "MAX_ROWS", 3)
     monkeypatch.setattr(reads, "NARROW_KEYS", 2)
     with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
@@ -62,7 +63,9 @@ class Story:
             self.client.delete_all("/app/")
         elif self.kind == "replace":
             wanted = dict.fromkeys([*self.chance.sample(KEYS, 5), b"/app/new"], b"wrong")
-            replace.replace_tree(self.client, "/app", wanted, lambda: None)
+            how = Storing("/app", replace=True)
+            changes = changes_of(self.client, Contents([*wanted.items()]), how)
+            writing.Writer(self.client, changes, how).write(lambda stored: None)
         else:
             self.client.put(self.chance.choice(KEYS), self.chance.choice(("good", "wrong")), ttl_seconds=600)
 
