@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.cli.formats.tree import Item
 from kvstore.errors import TooLarge
+from kvstore.protocol_codes import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
     from kvstore.client import Client, KeyValue
@@ -68,20 +69,41 @@ def changes_of(client: Client, contents: Contents, how: Storing) -> Changes:
     return Changes(puts, deletes, left_out, present)
 
 
+def items_of_former_lists(client: Client, contents: Contents, root: bytes) -> list[bytes]:
+    """Returns the stored keys of each list in whose place the file has a single value or a table."""
+    paths = set()
+    for key, _value in contents.items:
+        while key and len(key) >= len(root) and key not in paths:
+            paths.add(key)
+            key = key.rpartition(b"/")[0]
+    lists = set(contents.lists)
+    others = [path for path in sorted(paths) if path + b"/0" not in paths and not _is_in(path, lists)]
+    others = [path for path in others if len(path) + 2 <= MAX_KEY_BYTES]
+    former = {path for path, item in _read(client, others, b"/0") if _ITEM.match(item.key, len(path) + 1)}
+    stored = _read(client, sorted(former), b"/")
+    return sorted({item.key for path, item in stored if _ITEM.match(item.key, len(path) + 1)} - paths)
+
+
+def _is_in(path: bytes, lists: set[bytes]) -> bool:
+    while path and path not in lists:
+        path = path.rpartition(b"/")[0]
+    return bool(path)
+
+
 def _concerned(client: Client, keys: list[bytes], lists: Sequence[bytes]) -> Iterator[KeyValue]:
     """Yields those of the keys that exist, and all that is stored of the lists."""
-    for _key, item in _read(client, keys, is_below=False):
+    for _key, item in _read(client, keys):
         yield item
-    for _path, item in _read(client, lists, is_below=False):
+    for _path, item in _read(client, lists):
         if item.value == b"[]":  # the list was empty
             yield item
-    for path, item in _read(client, lists, is_below=True):
+    for path, item in _read(client, lists, b"/"):
         if _ITEM.match(item.key, len(path) + 1):
             yield item
 
 
-def _read(client: Client, paths: Sequence[bytes], *, is_below: bool) -> Iterator[tuple[bytes, KeyValue]]:
-    """Yields each path with its own key, or with each key below it. One request reads many paths."""
+def _read(client: Client, paths: Sequence[bytes], below: bytes = b"") -> Iterator[tuple[bytes, KeyValue]]:
+    """Yields each path with its own key, or with each key that goes on with `below`. Reads many at once."""
     from kvstore.client import Operation
     from kvstore.client.ops.packing import in_groups
 
@@ -90,24 +112,24 @@ def _read(client: Client, paths: Sequence[bytes], *, is_below: bool) -> Iterator
     while pending:
         some = pending.pop()
         if len(some) == 1:
-            yield from ((some[0], item) for item in _read_one(client, some[0], is_below))
+            yield from ((some[0], item) for item in _read_one(client, some[0], below))
             continue
-        reads = [Operation.prefix(path + b"/") if is_below else Operation.get(path) for path in some]
+        reads = [Operation.prefix(path + below) if below else Operation.get(path) for path in some]
         try:
             groups: list[Any] = client.txn().then(*in_groups(reads, _READ_WIDTH)).commit().results
         except TooLarge:
             pending += some[len(some) // 2 :], some[: len(some) // 2]
             continue
         for path, found in zip(some, (each for group in groups for each in group.results), strict=True):
-            if is_below and found.more:
+            if below and found.more:
                 pending.append([path])
             elif found is not None:
-                yield from ((path, item) for item in (found.items if is_below else [found]))
+                yield from ((path, item) for item in (found.items if below else [found]))
 
 
-def _read_one(client: Client, path: bytes, is_below: bool) -> Iterator[KeyValue]:
-    if is_below:
-        for page in client.pages(path + b"/"):
+def _read_one(client: Client, path: bytes, below: bytes) -> Iterator[KeyValue]:
+    if below:
+        for page in client.pages(path + below):
             yield from page.items
     elif (item := client.get(path)) is not None:
         yield item

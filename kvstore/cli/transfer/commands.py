@@ -268,7 +268,7 @@ def export_prefix(
     if prefix is None:
         raise click.UsageError("expected a PREFIX, or --to-etcd URL")
     with invocation.client() as client, Progress("reading keys") as progress, explained():
-        root = normal_path(path_bytes(client, prefix))
+        root = normal_path(path_bytes(client, prefix, revision + 1 if revision else at))
         revision = revision_of(client, revision, at, root)
         items = _read_past(client, root, revision) if revision else _read_all(client, root)
         if not items:

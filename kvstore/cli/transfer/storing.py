@@ -11,14 +11,15 @@ import signal
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from kvstore.cli import output
 from kvstore.cli.asking import confirm_size
+from kvstore.cli.moments import name_way_back
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer.changes import EXISTS, Changes, Contents, Storing, changes_of
+from kvstore.cli.transfer.changes import EXISTS, Changes, Contents, Storing, changes_of, items_of_former_lists
 from kvstore.errors import AssentError, PermissionDenied
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ def store(invocation: Invocation, contents: Contents, how: Storing) -> None:
 
     with invocation.client() as client:
         changes = _changes(client, contents, how)
+        _warn_of_former_lists(client, contents, how)
         writer = Writer(client, changes, how)
         confirm_size(client, ((key, changes.before(key)) for key in writer.written_keys()), yes=how.yes)
         progress = Count(len(changes.puts))
@@ -45,10 +47,14 @@ def store(invocation: Invocation, contents: Contents, how: Storing) -> None:
     progress.say()
     left_out = changes.left_out | dict.fromkeys(writer.overtaken, EXISTS)
     _name(left_out)
-    for key in () if how.replace else changes.deletes:
+    if len(writer.pieces.revisions) > 1 and not writer.pieces.are_marked:
+        name_way_back(os.fsencode(how.root or "/"), writer.pieces.revisions[0] - 1)
+    of_lists = [] if how.replace else changes.deletes
+    for key in of_lists:
         output.say(f"deleted {os.fsdecode(key)}: the list in the file lacks it")
     if invocation.write_out == "json":
         named = {"left_out": [*map(output.json_bytes, sorted(left_out))]} if left_out or how.if_absent else {}
+        named |= {"deleted": [*map(output.json_bytes, of_lists)]} if of_lists else {}
         output.write_json({"imported": writer.stored, "prefix": how.root or "/", **named})
     else:
         output.write_line(f"imported {writer.stored}".encode())
@@ -67,6 +73,14 @@ def _changes(client: Client, contents: Contents, how: Storing, *, must_read: boo
         return _changes(client, Contents(contents.items), how, must_read=must_read)
     output.say("you may not read all keys of the file, so the import cannot spare those that have a lease")
     return Changes(dict(contents.items), [], {}, {})
+
+
+def _warn_of_former_lists(client: Client, contents: Contents, how: Storing) -> None:
+    if how.replace:
+        return
+    with suppress(PermissionDenied):  # a warning must not prevent the import
+        for key in items_of_former_lists(client, contents, os.fsencode(how.root)):
+            output.say(f"{os.fsdecode(key)} stays, though the file has no list there: --replace deletes it")
 
 
 def _name(left_out: Mapping[bytes, str]) -> None:
@@ -119,6 +133,7 @@ def show_difference(invocation: Invocation, contents: Contents, how: Storing) ->
 
     with invocation.client() as client:
         changes = _changes(client, contents, how, must_read=True)
+        _warn_of_former_lists(client, contents, how)
     _name(changes.left_out)
     shown = [KeyChange(key, changes.present[key], None, "deleted", False) for key in changes.deletes]
     for key, value in changes.differing().items():

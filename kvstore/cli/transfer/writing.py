@@ -15,10 +15,10 @@ from kvstore.client.history.checks import growth, rights_steps, room_steps
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import put_call
 from kvstore.client.ops.packing import batches_of, in_groups
-from kvstore.client.ops.pieces import Pieces
+from kvstore.client.ops.pieces import GUARDED_PARTS, IMPORT_KEYS, TRANSACTION_KEYS, Pieces
 from kvstore.client.ops.txn import Tree, transaction_call
 from kvstore.errors import QuotaExceeded
-from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_ITEMS, MAX_TXN_OPERATIONS
+from kvstore.protocol import MAX_BODY_BYTES, MAX_TXN_OPERATIONS
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES, MAX_PUT_BYTES
 
 Write: TypeAlias = tuple[bytes, bytes | None]  # None deletes the key
@@ -28,9 +28,8 @@ _MAX_BYTES: Final = MAX_BODY_BYTES - 4096  # of all operations of a transaction
 # How many operations, and how many transactions of them, are nested in one. Lists within each other may have
 # MAX_TXN_OPERATIONS items together, and all lists MAX_TXN_ITEMS.
 _WIDTHS: Final = (MAX_TXN_OPERATIONS - 18, 10)
-_MAX_OPERATIONS: Final = MAX_TXN_ITEMS - 8 * 11
-_PIECE_KEYS: Final = 4096  # a revision publishes no more events
-_GUARDED_PARTS: Final = 3  # with --if-absent, each put lies in a transaction of its own, with a compare
+_MAX_OPERATIONS: Final = TRANSACTION_KEYS
+_PIECE_KEYS: Final = IMPORT_KEYS
 
 
 class Writer:
@@ -67,7 +66,7 @@ class Writer:
             on_progress(self.stored)
 
     def _divided(self) -> list[list[Write]]:
-        changes, most = self._changes, _MAX_OPERATIONS // (_GUARDED_PARTS if self._how.if_absent else 1)
+        changes, most = self._changes, _MAX_OPERATIONS // (GUARDED_PARTS if self._how.if_absent else 1)
         deletes: list[Write] = [(key, None) for key in changes.deletes]
         if not self._how.replace:
             # Equal values are put, too, where that costs no revision: watchers see the whole file.
@@ -100,7 +99,7 @@ class Writer:
     def _size_of(self, write: Write) -> int:
         key, value = write
         if self._how.if_absent:
-            return _GUARDED_PARTS * _OPERATION_BYTES + 2 * len(key) + len(value or b"")
+            return GUARDED_PARTS * _OPERATION_BYTES + 2 * len(key) + len(value or b"")
         return _OPERATION_BYTES + len(key) + len(value or b"")
 
     def _call(self, batch: list[Write]) -> Call:

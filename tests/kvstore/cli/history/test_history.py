@@ -18,6 +18,7 @@ from kvstore import protocol
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import wal
 from kvstore.cli.history import saved_plans, undo
+from kvstore.cli.transfer import writing
 from kvstore.client import Client, KeyValue
 from kvstore.client.history import undo as plans
 from kvstore.client.ops import tree
@@ -424,7 +425,9 @@ def test_the_log_and_the_plan_show_the_pieces_of_a_change(desk, monkeypatch):
     assert desk.values == {"a": b"1", "b": b"2"}
 
 
-@pytest.mark.parametrize("typed", ["log {}", "diff {} --from {}", "revert {} --to {} -y", "tree {} --rev {}"])
+@pytest.mark.parametrize(
+    "typed", ["log {}", "diff {} --from {}", "revert {} --to {} -y", "tree {} --rev {}", "export {} --rev {}"]
+)
 def test_deleted_keys_without_a_first_slash_make_a_path_ambiguous(desk, typed):
     before = desk.client.put("bare/tea", "1").revision
     desk.client.delete("bare/tea")
@@ -470,6 +473,24 @@ def test_a_delete_without_room_for_marks_names_its_revert(desk, monkeypatch, typ
     monkeypatch.setattr(tree, "_delete_steps", in_two_pieces)
     desk.put("a", "1")
     said = desk(f"{typed} -m {'x' * 220}").stderr
+    desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
+    assert desk.values == {"a": b"1"}
+
+
+@pytest.mark.parametrize("now", ["null", "1", '{"a": 1}'])
+def test_an_import_names_the_items_that_it_deletes_and_those_of_a_former_list(desk, now):
+    typed = "import - --format json --prefix ~"
+    assert not desk(typed, data='{"l": [{"a": 1}, 2, 3]}').stderr
+    assert desk.json(typed, data='{"l": [{"a": 1}, 2]}')["deleted"] == [f"{desk.path}/l/2"]
+    for flags in ("--dry-run", ""):
+        said = desk(f"{typed} {flags}", data=f'{{"l": {now}}}').stderr
+        assert re.findall(r"/l/(\S+) stays", said) == ["0/a", "1"]
+
+
+def test_an_import_without_room_for_marks_names_its_revert(desk, monkeypatch):
+    monkeypatch.setattr(writing, "_MAX_OPERATIONS", 1)
+    desk.put("a", "1")
+    said = desk(f"import - --format json --prefix ~ -m {'x' * 220}", data='{"a": 2, "b": 2}').stderr
     desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
     assert desk.values == {"a": b"1"}
 
