@@ -137,8 +137,8 @@ class Codec:
         enumeration, one of these or None, or a list or tuple of these. An int is in 0..2**63-1, and a list
         has at most 65 536 elements.
 
-        A sender tries `decode` or `__post_init__` on each message, to learn whether the receiver would refuse
-        it. `always_decodes=True` saves that time, for a class that takes back all fields that it gives.
+        A sender tries `decode` or `__post_init__` on each message for another node, to learn whether that
+        would refuse it. `always_decodes=True` saves that time, if the class takes back all that it gives.
         """
         assert 0 <= tag < 2**31, f"tag {tag} of {cls.__name__} is out of range"
         assert tag not in self._by_tag, f"tag {tag} of {cls.__name__} is taken"
@@ -183,20 +183,19 @@ class Codec:
         kind = self._by_class.get(type(message)) or _unregistered(message)
         fields = kind.fields(message)
         frame = self._frame(kind, fields)
-        if (
-            kind.may_refuse
-            or kind.restore is not kind.build
-            or not _SCALAR_TYPES.issuperset(map(type, fields))
-        ):
+        if kind.restore is not kind.build or not _SCALAR_TYPES.issuperset(map(type, fields)):
             self.check_local(message, frame)
         return frame
 
     def check_local(self, message: object, frame: bytes) -> None:
-        """Raises ValueError if decode_local() would fail on this message's frame."""
+        """Raises ValueError if decode_local() would fail on this message's frame.
+
+        It runs no code of the program, whose `decode` may take an object out of a table of this process.
+        """
         kind = self._by_class[type(message)]
         try:
             fields = msgpack.unpackb(memoryview(frame)[1:])[1]
-            if kind.may_refuse or kind.restore is not kind.build:
+            if kind.restore is not kind.build and not kind.may_refuse:
                 kind.restore(*fields)
         except Exception as error:
             raise ValueError(f"no actor can receive this {type(message).__name__}: {error}") from error

@@ -23,7 +23,7 @@ from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import KeyPair
 from actors.drop_counters import Counters
 from actors.envelopes import ENVELOPE_MARK, split_envelope
-from actors.origins import address_at
+from actors.origins import address_at, is_generated
 from actors.port import Frames, Port
 from actors.publisher import Publisher
 from actors.sockets import Socket
@@ -32,8 +32,10 @@ from actors.transport import ONE_LEFT, PEER_PORT, TransportLimits, is_subscripti
 _GENERATED = b"\0"  # the first byte of a routing id that no client chose
 # libzmq never frees what a connection sends whose routing id is taken, unless it may take the id over. But
 # then a user who guesses a generated id of 32 bits gets the answers of another. So ids are handed over only
-# once a client has chosen one, and only for so many connections.
+# once a client has chosen one, and only for so many connections. They never are once a client is served that
+# has chosen an id with the first byte of a generated one, because another may well choose the same.
 _MAX_HANDOVERS = 4096
+_NEVER_AGAIN = -1
 
 
 class KeyedPort(Port):
@@ -60,6 +62,7 @@ class KeyedPort(Port):
             socket.set(zmq.XPUB_MANUAL, 1)
         elif name != PEER_PORT:
             socket.set(zmq.ROUTER_HANDOVER, 0)
+            self._first_id = _next_generated_id(socket)
         self._listen_with(connections.guard.pair)
 
     def _listen_with(self, pair: KeyPair) -> None:
@@ -102,9 +105,17 @@ class KeyedPort(Port):
 
     def receive(self, limits: TransportLimits, counters: Counters) -> tuple[Frames, bool]:
         if 0 < self._hands_over_until < self.connections.next_number:
-            self._hands_over_until = -1
-            self.socket.set(zmq.ROUTER_HANDOVER, 0)
+            self._end_handovers()
         return Port.receive(self, limits, counters)
+
+    def _end_handovers(self) -> None:
+        self._hands_over_until = _NEVER_AGAIN
+        self.socket.set(zmq.ROUTER_HANDOVER, 0)
+
+    def _was_generated(self, routing_id: bytes) -> bool:
+        """libzmq counts up from a random number, once for each connection at most."""
+        distance = (int.from_bytes(routing_id) - self._first_id) % (1 << 32)
+        return is_generated(routing_id) and distance <= self.connections.next_number + _MAX_HANDOVERS
 
     def _take_request(self, routing_id: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
         """Names each client by its handle."""
@@ -114,6 +125,8 @@ class KeyedPort(Port):
             return len(part) + sockets.skip_parts(self.socket, part.more)
         if routing_id[:1] != _GENERATED or len(routing_id) >= len(ENVELOPE_MARK):
             return self._refuse_chosen(connection, routing_id, part, counters)
+        if self._hands_over_until != _NEVER_AGAIN and not self._was_generated(routing_id):
+            self._end_handovers()
         if part.more:
             return self._take_enveloped(connection.handle + routing_id, part, taken, counters)
         taken.append((connection.handle + routing_id, payload := part.bytes))
@@ -158,8 +171,8 @@ class KeyedPort(Port):
                 if connection.handle in connections.handles:
                     sockets.cut(connection.descriptor)
             elif self._judge(connection, payload, counters):
-                taken.append((connection.handle if self._names_subscribers else b"", payload))
-            elif self._names_subscribers and payload[0] == 0:
+                taken.append((connection.handle if self._tracks_origins else b"", payload))
+            elif self._tracks_origins and payload[0] == 0:
                 taken.append((connection.handle, ONE_LEFT + payload[1:]))
         return taken, True
 
@@ -190,3 +203,16 @@ class KeyedPort(Port):
 
     def _meet(self, frame: zmq.Frame) -> KeyedConnection | None:
         return self.connections.meet(str(frame.get("User-Id")), int(frame.get("__fd")))
+
+
+def _next_generated_id(router: Socket) -> int:
+    """Returns the routing id that a new ROUTER makes up first, which only a connection can find out."""
+    endpoint = f"inproc://first-id-{id(router):x}"
+    with router.context.socket(zmq.DEALER) as probe:
+        probe.set(zmq.LINGER, 0)
+        router.bind(endpoint)
+        probe.connect(endpoint)
+        probe.send(b"")
+        routing_id, _ = router.recv_multipart()
+        router.unbind(endpoint)
+    return int.from_bytes(routing_id)

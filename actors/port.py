@@ -15,7 +15,7 @@ from actors import sockets
 from actors.backlog import Backlog
 from actors.connection_admission import ConnectionLimit
 from actors.drop_counters import Counters
-from actors.envelopes import MAX_ENVELOPE_PARTS, MAX_PART_BYTES, split_envelope, with_envelope
+from actors.envelopes import MAX_ENVELOPE_PARTS, MAX_PART_BYTES, has_envelope, split_envelope, with_envelope
 from actors.origins import Origins, address_at, descriptor_of
 from actors.patience import Patience
 from actors.publisher import Publisher
@@ -44,7 +44,7 @@ class Port:
         # Frames have one more part, between the name of the connection and the payload: it names the sender.
         self.has_head = name == PEER_PORT
         self.wrong_parts = "peer_wrong_parts" if name == PEER_PORT else "client_wrong_parts"  # a counter
-        self._names_subscribers = False  # see ZeroMqTransport.track_origins()
+        self._tracks_origins = False  # see ZeroMqTransport.track_origins()
         self.backlog: Backlog | None = None  # None: unread bytes are not counted
         self._part_bytes = sockets.PART_BYTES  # what a part takes on the wire beside its content
         self._patience = Patience()
@@ -57,7 +57,7 @@ class Port:
         return self.limit.connections(self.name)
 
     def track_origins(self) -> None:
-        self._names_subscribers = True
+        self._tracks_origins = True
 
     def is_open(self, connection: bytes) -> bool:
         return split_envelope(connection)[0] in self._origins.by_name
@@ -72,6 +72,8 @@ class Port:
         connection, envelope = split_envelope(connection)
         if (origin := self._origins.by_name.get(connection)) is not None:
             return self._send_to(origin.routing_id, envelope, payload, counters)
+        if not self._tracks_origins:  # the name is a routing id, and means whoever has it now
+            return self._send_to(connection, envelope, payload, counters)
         counters["client_unreachable"] += 1  # no line in the log: clients may leave at any time
         return False
 
@@ -162,9 +164,10 @@ class Port:
             if has_displaced:
                 detail = f"port={self.name} routing_id={routing_id!r} remedy='let ZeroMQ choose it'"
                 counters.report("client_displaced", detail)
+        name = origin.name if self._tracks_origins or has_envelope(routing_id) else routing_id
         if part.more:
-            return self._take_enveloped(origin.name, part, taken, counters)
-        taken.append((origin.name, payload := part.bytes))
+            return self._take_enveloped(name, part, taken, counters)
+        taken.append((name, payload := part.bytes))
         return len(payload)
 
     def _take_enveloped(self, connection: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
@@ -191,7 +194,7 @@ class Port:
             if not is_subscription(payload) or len(payload) > limits.topic_bytes + 1:
                 counters.report("publisher_bad_subscription", f"port={self.name} bytes={len(payload)}")
             else:
-                taken.append((self._origins.name_of(frame) if self._names_subscribers else b"", payload))
+                taken.append((self._origins.name_of(frame) if self._tracks_origins else b"", payload))
         return taken, True
 
     def _count_read(self, subscription: zmq.Frame) -> bytes:

@@ -272,6 +272,8 @@ class ZeroMqTransport:
 
         It then gives each subscription frame with the name of its connection, if that is known. With
         keys, it also gives ONE_LEFT and the topic when a subscriber leaves while others stay.
+
+        A client port then gives each connection a name of its own, even if several choose one routing id.
         """
         self._ports[port].track_origins()
 

@@ -147,6 +147,21 @@ def test_no_answer_reaches_whoever_took_over_a_routing_id(world, service):
     assert thief.recv() == b"hello"
 
 
+@pytest.mark.parametrize("number", [b"\0\0\0\1", b"\0\0\0\0\1"])
+def test_a_numbered_client_keeps_its_answers_although_ids_were_being_handed_over(world, service, number):
+    world.connect(zmq.DEALER, service.client, world.new_user(6), routing_id=b"mine").send(b"one")
+    pump([service.system], lambda: service.counters["client_chose_routing_id"])
+    victim = world.connect(zmq.DEALER, service.client, world.new_user(7), routing_id=number)
+    victim.send(b"secret?")
+    pump([service.system], service.actor.frames)
+    twin = world.connect(zmq.DEALER, service.client, world.new_user(8), routing_id=number)
+    pump([service.system], lambda: service.transport.connections("client") == 3)
+    world.connect(zmq.DEALER, service.client, world.new_user(9)).send(b"later")
+    pump([service.system], lambda: len(service.actor.frames()) == 2)
+    assert service.actor.send_frame("client", service.actor.frames()[0][0], b"secret")
+    assert victim.recv() == b"secret" and not twin.poll(0)
+
+
 def test_a_client_that_chose_its_routing_id_is_refused_and_so_is_its_twin(world, service):
     service.transport.refuse_routing_ids_with("client", b"no")
     clients = []

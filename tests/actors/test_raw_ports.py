@@ -88,6 +88,7 @@ def test_an_envelope_is_sent_back(sockets: SocketWorld, envelope: list[bytes]) -
 @pytest.mark.parametrize("has_left", [True, False])
 def test_no_answer_goes_to_a_later_connection_with_the_routing_id(sockets: SocketWorld, has_left) -> None:
     service = Service(sockets)
+    service.transport.track_origins("client")
     with zmq.Context() as context, context.socket(zmq.DEALER) as first, context.socket(zmq.DEALER) as second:
         for count, client in enumerate((first, second), 1):
             client.linger, client.routing_id, client.rcvtimeo = 0, b"worker", int(DEADLINE_SECONDS * 1000)
@@ -100,6 +101,19 @@ def test_no_answer_goes_to_a_later_connection_with_the_routing_id(sockets: Socke
         assert not service.actor.send_frame("client", former, b"for the first")
         assert service.actor.send_frame("client", later, b"for the second")
         assert second.recv() == b"for the second"
+    service.system.close()
+
+
+def test_a_program_addresses_a_client_by_its_routing_id_also_after_a_reconnect(sockets: SocketWorld) -> None:
+    service = Service(sockets)
+    for count in (1, 2):
+        with zmq.Context() as context, context.socket(zmq.DEALER) as worker:
+            worker.linger, worker.routing_id, worker.rcvtimeo = 0, b"worker", int(DEADLINE_SECONDS * 1000)
+            worker.connect(service.client_endpoint)
+            worker.send(b"ready")
+            service.await_frames(count)
+            assert service.actor.frames()[-1] == (b"worker", b"ready")
+            assert service.actor.send_frame("client", b"worker", b"job") and worker.recv() == b"job"
     service.system.close()
 
 

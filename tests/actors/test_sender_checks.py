@@ -84,6 +84,8 @@ def messages():
 def test_the_sender_refuses_just_what_the_receiver_would(encode, decode, errors):
     refused = 0
     for message in messages():
+        if type(message) is Picky and encode == CODEC.encode_local:
+            continue  # within a node, only the receiver runs code of the program
         frame = CODEC.encode_one(message)
         try:
             decode(frame)
@@ -93,7 +95,13 @@ def test_the_sender_refuses_just_what_the_receiver_would(encode, decode, errors)
                 encode(message)
         else:
             assert encode(message) == frame
-    assert refused > 50
+    assert refused > 40
+
+
+def test_a_local_message_is_decoded_once():
+    codec, table = Codec(), {1: Picky()}
+    codec.register(1, Picky, encode=lambda _: (1,), decode=table.pop)
+    assert codec.decode_local(codec.encode_local(Picky())) == [Picky()]
 
 
 def test_a_sender_that_catches_the_error_goes_on_and_sends_nothing_twice(world):
