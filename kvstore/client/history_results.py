@@ -153,14 +153,12 @@ class Written:
 
     keys: set[bytes] = field(default_factory=set)  # of the pieces that were carried out
     sent: list[bytes] = field(default_factory=list)  # of the piece whose answer has not come
-    first_revision: int = 0  # of the store after the first piece; 0: not known
 
     def note(self, keys: list[bytes], revision: int | None) -> None:
         """`revision` is None before a piece is sent. Then it is the store's, or 0 if that is unknown."""
         self.sent = keys if revision is None else []
         if revision is not None:
             self.keys.update(keys)
-            self.first_revision = self.first_revision or revision
 
 
 class Plan(NamedTuple):

@@ -36,6 +36,7 @@ class Saved(NamedTuple):
     title: str
     typed: str = ""
     time: str = ""
+    seen: int = 0  # the store's revision just before the plan of a revert was made; 0: not known
 
 
 class WrittenInFile(Written):
@@ -65,7 +66,7 @@ class WrittenInFile(Written):
             output.say(f"assent: the progress of the plan cannot be saved: {error}")
 
     def forget(self) -> None:
-        self.keys, self.sent, self.first_revision = set(), [], 0
+        self.keys, self.sent = set(), []
         with suppress(OSError):
             self._file.unlink()
 
@@ -156,6 +157,8 @@ def encode(saved: Saved) -> bytes:
     plan = saved.plan
     fields = saved._asdict() | {name: getattr(plan, name) for name in (*_NUMBERS, "message")}
     del fields["plan"]
+    if not saved.seen:  # release 0.6 neither writes nor reads it
+        del fields["seen"]
     fields["skipped"] = [[_text(key), reason] for key, reason in plan.skipped]
     fields["changes"] = [
         [_text(key), before.mod_revision if before else 0, after and _text(after.value)]
@@ -182,7 +185,8 @@ def decode(data: bytes) -> Saved:
         skipped = [Skipped(_bytes(key), _typed(reason, str)) for key, reason in fields["skipped"]]
         revision, unseen, source = (_typed(fields[name], int) for name in _NUMBERS)
         message, *words = (_typed(fields[name], str) for name in ("message", "title", "typed", "time"))
-        return Saved(Plan(changes, skipped, {}, revision, None, unseen, message, source), *words)
+        plan = Plan(changes, skipped, {}, revision, None, unseen, message, source)
+        return Saved(plan, *words)._replace(seen=_typed(fields.get("seen", 0), int))
     except (KeyError, TypeError, RecursionError) as error:
         raise ValueError(f"a field is missing or wrong: {error}") from None
 

@@ -17,7 +17,7 @@ _HINTS: Final = {
 }
 
 
-def write_plan(plan: Plan, title: str, values: bool) -> None:
+def write_plan(plan: Plan, title: str, values: bool, *, has_force: bool = True) -> None:
     """Groups the keys by their last change, the newest last, so that it stands next to the question."""
     pieces = set(plan.pieces)
 
@@ -54,7 +54,7 @@ def write_plan(plan: Plan, title: str, values: bool) -> None:
     total = f"plan: {show.summary(plan.changes, is_planned=True)}" if plan.changes else "nothing to change"
     if left_out:
         total += f"; {left_out} left out"
-    codes = {each.code for each in plan.skipped}
+    codes = {each.code for each in plan.skipped if has_force or each.code != "changed_since"}
     show.write(total + "".join(f" ({hint})" for code, hint in _HINTS.items() if code in codes))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -220,16 +221,19 @@ def _revert_plan(
     if time and (meant := plans.revision_meant(typed, time)):
         output.say(f"This finishes the revert that was interrupted, for which {typed!r} was revision {meant}")
         when = meant
+    seen = 0
+    with suppress(PermissionDenied):
+        seen = _present_revision(client, keys.name)
     try:
         plan, goal = _plan_from(client, keys, source, when, jobs=jobs)
-        saved = Saved(plan, f"revert {os.fsdecode(keys.name)} to {goal}", typed, time)
+        saved = Saved(plan, f"revert {os.fsdecode(keys.name)} to {goal}", typed, time, seen)
         earlier = plans.load(plan.revision)
     except Compacted:
         if not isinstance(when, int) or (earlier := plans.load(when)) is None:
             _name_unfinished(plans, command, 0)
             raise
         saved = _rest(client, earlier, force=True)
-        saved = saved._replace(plan=_with_newer_keys(client, keys, saved.plan, earlier.plan))
+        saved = saved._replace(plan=_with_newer_keys(client, keys, saved.plan, earlier.plan, earlier.seen))
     _name_unfinished(plans, command, saved.plan.revision)
     saved = saved._replace(plan=_going_on(client, saved.plan, earlier))
     return _Repair(saved, plans, command(saved.plan.revision))
@@ -253,11 +257,11 @@ def _plan_from(
     return plan._replace(revision=machine.revision), goal
 
 
-def _with_newer_keys(client: Client, keys: Keys, rest: Plan, saved: Plan) -> Plan:
-    """Names the keys outside a saved plan that were written after it began. Their earlier state is gone."""
-    if saved.written is None or not (began := saved.written.first_revision):
-        return rest
-    known = saved.written.keys | {each.key for each in saved.changes} | {each.key for each in saved.skipped}
+def _with_newer_keys(client: Client, keys: Keys, rest: Plan, saved: Plan, seen: int) -> Plan:
+    """Names the keys outside a saved plan that were written since it was made. Their past is gone."""
+    began = seen or saved.revision  # a key that is as old as the goal cannot differ from it
+    known = {each.key for each in saved.changes} | {each.key for each in saved.skipped}
+    known |= saved.written.keys if saved.written else set()
     present = client.lowlevel.run(records_steps(keys_of_path(*keys), 0, keys_only=True))
     newer = [each for each in present if each.mod_revision > began and each.key not in known]
     of_jobs = job_keys.of_queues(change_of(each.key, None, each) for each in newer)
@@ -313,7 +317,7 @@ def _carry_out(ctx: click.Context, client: Client, repair: _Repair, consent: Con
     # Values are for who decides. The log of a script that says --yes should not collect secrets.
     values = consent.dry_run or not consent.yes
     if not is_json:
-        show_plan.write_plan(plan, repair.saved.title, values)
+        show_plan.write_plan(plan, repair.saved.title, values, has_force=not repair.must_be_whole)
     output.flush()
     replaced = ((each.key, each.before and each.before.value) for each in plan.changes)
     for warning in filter(None, (plan.warning, plan.changes and why_short_lived(client, replaced))):

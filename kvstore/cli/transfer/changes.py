@@ -27,6 +27,7 @@ class Contents(NamedTuple):
 
     items: list[Item]
     lists: Sequence[bytes] = ()  # the paths of the lists that lie in no other list
+    skipped: Sequence[bytes] = ()  # keys that the file has without a value to store; they stay as they are
 
 
 class Storing(NamedTuple):
@@ -65,7 +66,7 @@ def changes_of(client: Client, contents: Contents, how: Storing) -> Changes:
     reason = EXISTS if how.if_absent else LEASED
     left_out = {key: reason for key, item in present.items() if item.lease or how.if_absent}
     puts = {key: value for key, value in wanted.items() if key not in left_out}
-    deletes = sorted(key for key in present if key not in wanted and key not in left_out)
+    deletes = sorted(present.keys() - wanted.keys() - left_out.keys() - set(contents.skipped))
     return Changes(puts, deletes, left_out, present)
 
 

@@ -57,6 +57,10 @@ def _format_of(file: str, reading: Reading) -> str:
     return format_name
 
 
+def _moved(keys: list[bytes], prefix: str) -> list[bytes]:
+    return [normal_prefix(prefix).encode() + b"/" + key.removeprefix(b"/") for key in keys]
+
+
 def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
     format_name, slashes, replace = _format_of(file, reading), reading.slashes, reading.replace
     data, file = _read(file), "standard input" if file == "-" else file
@@ -79,7 +83,8 @@ def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
         output.say(f"{file} is from `assent get`: its keys {how}")
         for key, reason in own.left_out:
             output.say(f"left out {os.fsdecode(key)}: {reason}")
-        return Contents(own.items)
+        left_out = [key for key, _ in own.left_out]
+        return Contents(own.items, skipped=_moved(left_out, prefix) if own.is_moved else left_out)
     if dump is not None:
         store, items = dump
         output.say(f"{file} is a dump of {store}: its keys and values are stored below {prefix}")
@@ -87,7 +92,7 @@ def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
             output.say(f"the flags of {output.counted(flagged, 'key')} are left out: a key here has none")
         for key in leased_keys(tree):
             output.say(f"left out {os.fsdecode(key)}: it belonged to a lease")
-        return Contents(items)
+        return Contents(items, skipped=_moved(leased_keys(tree), prefix))
     if slashes is None and _may_be_paths(tree):
         example = next(iter(tree))
         raise click.UsageError(

@@ -393,8 +393,11 @@ def test_a_repeated_repair_writes_no_piece_again(desk, monkeypatch, typed, code)
     assert desk.values.keys() == wanted.keys() - {"a"}
 
 
-def test_a_resumed_revert_names_newer_keys_outside_its_plan(desk, monkeypatch):
+@pytest.mark.parametrize("has_notes", [True, False])
+def test_a_resumed_revert_names_newer_keys_outside_its_plan(desk, monkeypatch, has_notes):
     typed, wanted, _ = interrupted(desk, monkeypatch, "revert ~ --to {before} -y")
+    for notes in () if has_notes else saved_plans.directory().glob("*.written"):
+        notes.unlink()  # as before the answer to the first piece
     desk.put("new", "1")
     assert "left out  ~/new" in "".join(desk.lines(f"{typed} --strict", expect=exit_codes.REFUSED))
     assert desk.values == wanted | {"new": b"1"}

@@ -55,6 +55,6 @@ def test_the_notes_of_format_1_are_read_and_outlast_a_torn_line(tmp_path):
         FORMAT_1.with_name("written_1.txt").read_bytes() + b"\n[1, 9"
     )
     notes = WrittenInFile(plan_file)
-    assert (notes.keys, notes.sent, notes.first_revision) == ({b"/a"}, [b"/\xff"], 7)
+    assert (notes.keys, notes.sent) == ({b"/a"}, [b"/\xff"])
     notes.note(notes.sent, 8)
     assert WrittenInFile(plan_file).keys == {b"/a", b"/\xff"}

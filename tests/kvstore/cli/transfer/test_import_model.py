@@ -173,6 +173,9 @@ def test_the_keys_of_leases_in_a_dump_of_etcd_are_left_out(store):
     rows = [{"key": base64.b64encode(key).decode(), "value": "MQ=="} for key in (b"a", b"b")]
     done = store.take({"header": {}, "kvs": [rows[0], rows[1] | {"lease": 7}]})
     assert named_in(done) == {"b"} and store.state() == {"/p/a": ("1", 0)}
+    store.client.put("/p/b", "lasting")
+    store.take({"header": {}, "kvs": [rows[0], rows[1] | {"lease": 7}]}, "--replace")
+    assert store.state() == {"/p/a": ("1", 0), "/p/b": ("lasting", 0)}
 
 
 def test_an_export_names_leases_and_counts_keys_without_a_slash(store):
