@@ -76,7 +76,7 @@ class Operator:
         return max(own, key=lambda each: each.data.storage_id in known) if own else Volume(node)
 
     def _set_clocks_if_asked(self, leader: SeededNode) -> None:
-        if any(name == "restore_waits" for name, *_ in leader.gateway.gossip._monitor._alarms.listed()):
+        if any(name == "restore_waits" for name, *_ in leader.gateway.gossip.monitor._alarms.listed()):
             self._cluster.trace.say("*", "clocks set")
             nodes = self._cluster.nodes.values()
             latest = max(node.date_at_start for node in nodes)
