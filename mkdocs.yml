@@ -172,3 +172,4 @@ nav:
           - docs/decisions/0033-an-import-hook-for-namesakes.md
           - docs/decisions/0034-locks-and-the-call-stack.md
           - docs/decisions/0035-a-grace-moves-no-end.md
+          - docs/decisions/0036-a-class-keeps-its-past.md
