@@ -15,13 +15,13 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.paging import Pager
-from kvstore.client.ops.pieces import Pieces
 from kvstore.client.results import DeleteResult, TreeDeleted
 from kvstore.client.steps import Steps
 from kvstore.protocol.key_paths import below, normal_path
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 
 if TYPE_CHECKING:
+    from kvstore.client.ops.pieces import Pieces
     from kvstore.client.range_results import RangeResult
 
 _OVERHEAD_BYTES: Final = 64
@@ -93,6 +93,8 @@ def _is_seen(span: tuple[bytes, bytes]) -> Steps[bool]:
 def delete_steps(spans: list[tuple[bytes, bytes]], message: str = "") -> Steps[TreeDeleted]:
     """Deletes some ranges: all in one revision if they have few enough keys, otherwise in pieces as large as
     possible."""
+    from kvstore.client.ops.pieces import Pieces  # a client that only gets and puts need not load it
+
     return _delete_steps(spans, Pieces(message))
 
 
