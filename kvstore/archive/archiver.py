@@ -14,7 +14,7 @@ from typing import Final
 from kvstore.archive.catalog import FORKED_NAME, Catalog, Gap, LogFile, Mark
 from kvstore.archive.errors import ArchiveUnavailable, WrongArchive
 from kvstore.archive.feed import Feed, Fetched, Saved
-from kvstore.archive.fork import Tail, forked, read_tail
+from kvstore.archive.fork import Tail, dispute, forked, read_tail, why_disputed
 from kvstore.archive.keeper import store_log_file
 from kvstore.archive.log_file import Content, block_of
 from kvstore.archive.owner import NEW_ARCHIVE, OtherCluster, Owner, of_another, read_owner, write_owner
@@ -48,8 +48,8 @@ class _Draft:
 
 
 class Archiver:
-    """Owned by one thread. Other threads read its fields, and the keeper's sets `needed_index` and
-    `based_index`."""
+    """Owned by one thread. Other threads read its fields, and the keeper's sets `needed_index`,
+    `based_index` and `listed_index`."""
 
     def __init__(
         self,
@@ -86,7 +86,10 @@ class Archiver:
         self._tail, self._has_met_fork = read_tail(storage, catalog), catalog.has_met_fork
         self._last_base = max(catalog.bases, default=None)
         self._sure_until = 0.0  # for this long, the nodes' log is known to continue the archive
-        self.doubted_index = 0  # a base must be newer: the log up to here could not be compared
+        self._why_disputed = why_disputed(storage, catalog)
+        self.listed_index = 0  # how far any archiver had come at the keeper's last listing
+        # A base must be newer: the log up to here could not be compared. Nor can a base without its log.
+        self.doubted_index = catalog.last_index if catalog.last_index > self.saved_index else 0
 
     def catch_up(self) -> None:
         """Saves all that was acknowledged before this call. Raises the error of a node, and
@@ -121,6 +124,7 @@ class Archiver:
         while endpoint := next((each for each in self._endpoints if each not in asked), ""):
             asked.add(endpoint)
             try:
+                listed_index = self.listed_index  # first, so that it was committed before the status
                 self._feed.confirm(endpoint, self._attempt_seconds)
                 status = self._feed.status(endpoint, self._attempt_seconds)
                 named = status.way_to(status.node, endpoint)
@@ -132,6 +136,7 @@ class Archiver:
                     self._hold_present(endpoint, status)
                 self._check_owner(status)
                 self._check_log(endpoint, status)
+                self._check_listed(endpoint, status, listed_index)
                 others = [way for name, way in status.ways(endpoint).items() if name != status.node]
                 self._endpoints = list(dict.fromkeys([endpoint, *self._given, *others]))
                 if self.saved_index and self._copy(endpoint, status):
@@ -181,6 +186,8 @@ class Archiver:
     def _check_log(self, endpoint: str, status: NodeStatus) -> None:
         """Refuses nodes whose log is not the archive's. The archive remembers that, because they will soon
         have compacted the entries that show it."""
+        if self._why_disputed:
+            raise WrongArchive(self._why_disputed)
         if why := self._why_forked(endpoint, status):
             with suppress(ArchiveUnavailable):
                 self._storage.write(FORKED_NAME, b"")
@@ -191,6 +198,19 @@ class Archiver:
             self._has_met_fork = False
         self._sure_until = self._now() + SURE_SECONDS
         self.status, self.owner = status, self._stored_owner
+
+    def _check_listed(self, endpoint: str, status: NodeStatus, listed_index: int) -> None:
+        """Notices the archiver of a copy that is ahead, whose files overlap with none of these nodes yet."""
+        if status.applied_index < listed_index:
+            self._feed.confirm(endpoint, self._attempt_seconds)  # the node may have restarted
+            if self._feed.status(endpoint, self._attempt_seconds).applied_index >= listed_index:
+                raise NoLeader(f"{status.node} was behind the others")
+            raise dispute(
+                self._storage,
+                "the archive has two pasts, as when an archiver runs on a copy of the disks: an archiver had "
+                f"saved {self._mark}, and its nodes lack what another one has added from log index "
+                f"{self.saved_index + 1} on",
+            )
 
     def _why_forked(self, endpoint: str, status: NodeStatus) -> str:
         base = self._last_base

@@ -4,10 +4,11 @@
     changes-FIRST-LAST-rREVISION-TIME   a *log file*: the log entries from FIRST to LAST (`log_file.py`)
     gap-FIRST-LAST                      empty; no node had these entries any more when the archiver asked
     forked                              empty; an archiver has met nodes with another log (`fork.py`)
+    disputed                            a sentence; archivers of two different logs have written here
 
-Log files may overlap, because two archivers may run, and small log files are merged. Committed entries never
-change, so any log file that has an entry is as good as another. A *span* is a base and all that follows it
-without a hole: each revision in it can be restored.
+Log files may overlap, because two archivers may run, and small log files are merged. They must agree where
+they do (`overlaps.py`). A *span* is a base and all that follows it without a hole: each revision in it can be
+restored.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
 FORKED_NAME: Final = "forked"
+DISPUTED_NAME: Final = "disputed"
 PREFIXES: Final = ("base-", "changes-", "gap-")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _LATEST_MS: Final = 253_370_764_800_000  # the year 9999: a wrong clock must not make a name unreadable
@@ -132,9 +134,13 @@ class Catalog:
         log_files = [each for each in found if isinstance(each, LogFile)]
         self.log_files: list[LogFile] = []  # each begins and ends later than the one before
         self.spare: list[LogFile] = []  # those whose entries are all in one of the others
+        # Each file that begins within an earlier one, behind the earlier one that reaches furthest.
+        self.overlaps: list[tuple[LogFile, LogFile]] = []
         for log_file in sorted(
             log_files, key=lambda each: (each.first_index, -each.last_index, -each.mark.revision)
         ):
+            if self.log_files and log_file.first_index <= self.log_files[-1].last_index:
+                self.overlaps.append((self.log_files[-1], log_file))
             is_spare = self.log_files and log_file.last_index <= self.log_files[-1].last_index
             (self.spare if is_spare else self.log_files).append(log_file)
         ends = [base.log_index for base in self.bases] + [log_file.last_index for log_file in log_files]
@@ -147,6 +153,10 @@ class Catalog:
         """The last entry that can be restored; 0 if there is none. It is `last_index` unless one is
         missing."""
         return self.spans[-1].last_index if self.spans else 0
+
+    def index_before(self, base: Base) -> int:
+        """Returns the index of the base before this one, or 0."""
+        return max((each.log_index for each in self.bases if each.log_index < base.log_index), default=0)
 
     def chain(self, index: int) -> list[LogFile]:
         """Returns the log files that have the entries behind `index`, up to the first that is missing."""

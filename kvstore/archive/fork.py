@@ -2,6 +2,10 @@
 
 Nodes that are started from older copies of their disks write other entries at the same indexes, often in the
 same terms. So the archive's last entries are compared with theirs, byte for byte.
+
+Nodes that do not continue the archive are refused, and the archive stays as good as it was. But a copy that
+is level with the archive does continue it. If both logs then go on, nothing tells which is the right one. The
+archive is *disputed*: no archiver writes it, and its newest moment is not restored, until a person chooses.
 """
 
 from __future__ import annotations
@@ -10,14 +14,15 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Final, NamedTuple
 
-from kvstore.archive.catalog import Catalog
-from kvstore.archive.errors import DamagedArchive, FileMissing, WrongArchive
+from kvstore.archive.catalog import DISPUTED_NAME, Catalog
+from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissing, WrongArchive
 from kvstore.archive.log_file import batches_of, decode_log_file
 from kvstore.archive.owner import NEW_ARCHIVE
 from kvstore.archive.storage import Storage
 from raft.core.entries import EntryBatch
 
 TAIL_ENTRIES: Final = 32  # single entries, such as the first of a term, are often alike in two logs
+_MAX_REASON_BYTES: Final = 1000
 
 
 class Tail(NamedTuple):
@@ -59,6 +64,30 @@ def forked(storage: Storage, why: str) -> WrongArchive:
     return WrongArchive(
         f"the log of these nodes is not the one in {storage.address}: {why}. They have begun anew, or were "
         f"started from older copies of their disks. {NEW_ARCHIVE}"
+    )
+
+
+def dispute(storage: Storage, why: str) -> WrongArchive:
+    """Notes the dispute in the archive, for other archivers and for those who read only names."""
+    with suppress(ArchiveUnavailable):
+        storage.write(DISPUTED_NAME, f"{why}\n".encode())
+    return WrongArchive(_with_remedy(storage, why))
+
+
+def why_disputed(storage: Storage, catalog: Catalog) -> str:
+    """Returns nothing if no archiver has noted a dispute. Raises ArchiveUnavailable."""
+    if DISPUTED_NAME not in catalog.sizes:
+        return ""
+    why = ""
+    with suppress(DamagedArchive, FileMissing):
+        why = storage.read(DISPUTED_NAME)[:_MAX_REASON_BYTES].decode(errors="replace").strip()
+    return _with_remedy(storage, why if why and why.isprintable() else "the archive has two pasts")
+
+
+def _with_remedy(storage: Storage, why: str) -> str:
+    return (
+        f"{why}. Stop the archiver of the wrong nodes. Then move the file {DISPUTED_NAME} out of "
+        f"{storage.address}, and each file that reaches that log index and may be of those nodes"
     )
 
 

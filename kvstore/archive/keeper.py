@@ -2,6 +2,7 @@
 
 It runs beside the archiver, which therefore never waits for it. It deletes only what the catalog shows to be
 needless, and no later file makes such a file needed again. So several keepers may work on one archive.
+It compares the files that overlap before it deletes or merges any, because they alone may show a fork.
 """
 
 from __future__ import annotations
@@ -12,8 +13,10 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.archive.catalog import PREFIXES, Base, Catalog, LogFile, Mark, time_of
-from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissing
+from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissing, WrongArchive
+from kvstore.archive.fork import dispute, why_disputed
 from kvstore.archive.log_file import Content, decode_log_file, encode_log_file
+from kvstore.archive.overlaps import Overlaps, first_difference, hashes_of
 from kvstore.archive.owner import Owner, of_another, read_owner, write_owner
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy, write_policy
 from kvstore.archive.rotation import merges, surplus
@@ -30,13 +33,28 @@ _TRY_AGAIN: Final = "It is not stored; the next try takes a new one."
 
 
 def store_log_file(storage: Storage, log_file: LogFile, content: Content) -> None:
-    """Writes a log file, and reads it back. Another archiver's log file of this name is as good."""
+    """Writes a log file, and reads it back. Another archiver's log file of this name must agree."""
+    with suppress(DamagedArchive, FileMissing):
+        _check_stored(storage, log_file, content)
+        return
     storage.write(log_file.name, encode_log_file(log_file, content))
     try:
-        decode_log_file(log_file, storage.read(log_file.name))
+        _check_stored(storage, log_file, content)
     except (DamagedArchive, FileMissing) as error:
         storage.delete(log_file.name)
         raise not_kept(storage, log_file.name, error) from None
+
+
+def _check_stored(storage: Storage, log_file: LogFile, content: Content) -> None:
+    stored = decode_log_file(log_file, storage.read(log_file.name))
+    if stored.blocks != content.blocks:  # the same entries may be cut into other blocks
+        position = first_difference(hashes_of(log_file, stored), hashes_of(log_file, content))
+        if position is not None:
+            raise dispute(
+                storage,
+                f"the archive has two pasts, as when an archiver runs on a copy of the disks: an archiver's "
+                f"nodes and {log_file.name} differ from log index {log_file.first_index + position} on",
+            )
 
 
 class Keeper:
@@ -56,11 +74,12 @@ class Keeper:
         self._spare: set[LogFile] = set()  # at the last tidying
         self._damaged: set[LogFile] = set()  # found while merging
         self._unchecked: Base | None = None  # it may be stored, and has not been read back
+        self._overlaps = Overlaps(storage)
         self._has_noted_policy = False
         self.newest_base: Base | None = None  # in the last catalog
 
     def catalog(self, owner: Owner) -> Catalog:
-        """Also makes sure that no other cluster's archiver has begun here at the same moment."""
+        """Also makes sure that no other cluster's archiver has begun here, and that there is one past."""
         stored = read_owner(self._storage)
         if stored is None:
             write_owner(self._storage, owner)  # somebody has emptied the storage
@@ -77,7 +96,18 @@ class Keeper:
             self._storage.delete(name)
         catalog = read_catalog(self._storage) if empty else catalog
         self.newest_base = max(catalog.bases, default=None)
+        self._check_overlaps(catalog)
         return catalog
+
+    def _check_overlaps(self, catalog: Catalog) -> None:
+        """Compares what a restore of the newest moment would, and what is about to be deleted as spare."""
+        if why := why_disputed(self._storage, catalog):
+            raise WrongArchive(why)
+        index = catalog.index_before(catalog.bases[-1]) if catalog.bases else 0
+        index = min([index, *(each.first_index - 1 for each in catalog.spare)])
+        self._overlaps.forget_all_but(catalog)
+        if fork := self._overlaps.fork(catalog, index):
+            raise dispute(self._storage, str(fork))
 
     def is_emptied(self) -> bool:
         """Reads one small file, so it may be asked often. Other failures are for the next round to tell."""
@@ -103,8 +133,11 @@ class Keeper:
         # Also after a base from the future: a clock was wrong.
         return catalog.last_index > newest.log_index and abs(age_seconds) >= self._policy.every
 
-    def take_base(self, owner: Owner, least_index: int) -> Base:
-        """Stores a backup of the present, once it has been restored on trial, and reads it back."""
+    def take_base(self, owner: Owner, least_index: int, save_log: Callable[[int], None]) -> Base:
+        """Stores a backup of the present, once it has been restored on trial, and reads it back.
+
+        `save_log` returns once the log is saved up to an index. Only that log tells of which past a base is.
+        """
         began_ms = int(1000 * self._unix_time())
         try:
             with scratch_file() as copy:
@@ -118,6 +151,7 @@ class Keeper:
                     raise of_another(self._storage, owner, found)
                 if saved.log_index < least_index:  # the archiver finds out why
                     raise AssentError(f"{saved.node} is behind the archive. Its backup is not stored")
+                save_log(saved.log_index)
                 base = self._unchecked = Base(
                     saved.log_index, Mark(saved.revision, self._time(began_ms, time_ms))
                 )
@@ -196,3 +230,4 @@ class Keeper:
         blocks = [block for content in contents for block in content.blocks]
         content = Content(contents[0].cluster_id, max(each.rules for each in contents), blocks)
         store_log_file(self._storage, merged, content)
+        self._overlaps.note_merged(merged, run)

@@ -27,6 +27,7 @@ from kvstore.archive.errors import (
     NoSuchMoment,
     WrongArchive,
 )
+from kvstore.archive.fork import why_disputed
 from kvstore.archive.owner import OWNER_NAME, Owner, Record, read_record
 from kvstore.archive.replay import Rebuilt, Replay, no_base
 from kvstore.archive.restore import Moment, When, moment_of, store_at
@@ -95,7 +96,7 @@ class Lineage:
         return self.based[-1]
 
     def why_uncertain(self) -> str:
-        """Returns why the last part with a base may not be the newest one, or nothing."""
+        """Returns why the end of the last part with a base may not be the newest moment, or nothing."""
         based, address = self.based, self.root.address
         replaced = {cluster_id for part in based for cluster_id in part.replaced}
         if self.noted == "":
@@ -117,7 +118,7 @@ class Lineage:
                     f"the clusters {part.folder} and {based[-1].folder} were restored side by side. Delete "
                     f"the folder of the wrong one in {address}, and the file {NEWEST_NAME}"
                 )
-        return ""
+        return why_disputed(based[-1].storage, based[-1].catalog) if based else ""
 
     def left_out(self) -> list[str]:
         """Returns what shows that clusters had later changes than the newest moment has."""

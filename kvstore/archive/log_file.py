@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import struct
 import zlib
+from array import array
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -79,9 +80,12 @@ def decode_log_file(log_file: LogFile, data: bytes) -> Content:
     return Content(cluster_id.decode(errors="replace"), rules, blocks)
 
 
-def batches_of(log_file: LogFile, content: Content) -> Iterator[EntryBatch]:
-    """Yields the entries in order, some of them more than once. Raises DamagedArchive."""
-    index = log_file.first_index - 1
+def batches_of(log_file: LogFile, content: Content, hashes: array[int] | None = None) -> Iterator[EntryBatch]:
+    """Yields the entries in order, some of them more than once. Raises DamagedArchive.
+
+    An empty array in `hashes` gets the hash of each entry.
+    """
+    index, hashes = log_file.first_index - 1, array("q") if hashes is None else hashes
     for block in content.blocks:
         unpacker = zlib.decompressobj()
         try:
@@ -90,8 +94,16 @@ def batches_of(log_file: LogFile, content: Content) -> Iterator[EntryBatch]:
             raise damaged(log_file, str(error)) from None
         if not unpacker.eof or unpacker.unused_data:  # zlib checks a block only at its end
             raise damaged(log_file, "a block does not end where its length says")
-        if batch.first_index > index + 1:
+        if not log_file.first_index <= batch.first_index <= index + 1:
             break
+        own = array("q", map(hash, batch.entries))
+        start = batch.first_index - log_file.first_index
+        known = hashes[start : start + len(own)]
+        if known != own[: len(known)]:  # versions before 0.7 merged files without comparing them
+            raise damaged(
+                log_file, f"it has two pasts, which differ behind log index {batch.first_index - 1}"
+            )
+        hashes += own[len(known) :]
         index = max(index, batch.last_index)
         yield batch
     if index != log_file.last_index:

@@ -1,6 +1,7 @@
 """Rebuilds the store of a moment from an archive: restores a base, and applies the entries behind it.
 
 A damaged or missing file is gone around if other files have the same entries. It is named in any case.
+A replay ends where two files disagree, and uses no base that follows such a fork.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import Final
 from kvstore.archive.catalog import Base, Catalog, LogFile, Mark, Span, time_of
 from kvstore.archive.errors import BeyondTheEnd, DamagedArchive, FileMissing, NoSuchMoment, WrongArchive
 from kvstore.archive.log_file import LATER_VERSION, batches_of, damaged, decode_log_file
+from kvstore.archive.overlaps import Overlaps
 from kvstore.archive.owner import Owner
 from kvstore.archive.stops import AtIndex, AtRevision, AtTime, Bodies, Stop
 from kvstore.archive.storage import Storage, blocks_of, read_catalog
@@ -83,6 +85,8 @@ class Replay:
         self._goal = self.catalog.spans[-1].end.revision  # for the progress
         self._read: set[str] = set()  # the names of log files
         self.damages: dict[str, str] = {}  # what is wrong, by the name of the file
+        self._overlaps = Overlaps(storage)
+        self._forks: dict[int, str] = {}  # by the index at which one has ended a replay
 
     def newest(self) -> tuple[Rebuilt, str]:
         """Returns the last moment that can be restored, and why the archive's later ones cannot."""
@@ -181,7 +185,9 @@ class Replay:
             problems.append(f"the newest changes have no base, after {self.catalog.spans[-1].end}")
         self._check_unread()
         listed, said = self._storage.sizes(), " ".join(problems)
-        return problems + [text for name, text in self.damages.items() if name in listed and text not in said]
+        more = [text for name, text in self.damages.items() if name in listed]
+        more += [str(fork)] if (fork := self._overlaps.fork(self.catalog)) else []
+        return problems + [text for text in dict.fromkeys(more) if text not in said]
 
     def _verify_span(self, span: Span) -> Iterator[str]:
         """A trial takes long, so rotation may delete bases and the oldest log files meanwhile."""
@@ -232,6 +238,8 @@ class Replay:
         index = rebuilt.machine.applied_index
         if index >= wanted_index:
             return ""
+        if index in self._forks:
+            return self._forks[index]
         catalog = self.catalog
         names = [
             each.name for each in (*catalog.log_files, *catalog.spare) if each[0] <= index + 1 <= each[1]
@@ -273,11 +281,14 @@ class Replay:
         for base in reversed(bases):
             if (rebuilt := self._restore(base)) is not None:
                 return rebuilt
-        why = "; ".join(self.damages[base.name] for base in bases[-3:])
+        why = "; ".join(dict.fromkeys(self.damages[base.name] for base in bases[-3:]))
         raise DamagedArchive(f"no base backup up to then can be restored: {why}. {_LIST}")
 
     def _restore(self, base: Base) -> Rebuilt | None:
         if base.name in self.damages:
+            return None
+        if fork := self._overlaps.fork(self._usable, self.catalog.index_before(base), base.log_index):
+            self.damages[base.name] = str(fork)  # the changes behind it may be of the other past
             return None
         gc.collect()  # the store of an earlier try has cycles
         self._tell(f"reading the base backup of revision {base.mark.revision}")
@@ -314,7 +325,12 @@ class Replay:
                 with closing(self._read_ahead(self._usable.chain(index))) as log_files:
                     for log_file, data in log_files:
                         name = log_file.name
+                        fork = self._overlaps.fork(self._usable, index, log_file.last_index)
                         for batch in self._batches_in(log_file, data, rebuilt.cluster_id):
+                            if fork and batch.last_index >= fork.index:
+                                self._forks[max(index, fork.index - 1)] = str(fork)
+                                yield from _between(batch, index, fork.index)
+                                return
                             if batch.last_index > index:
                                 yield batch.from_index(index + 1)
                                 index = batch.last_index
@@ -352,6 +368,11 @@ class Replay:
 def no_base(storage: Storage) -> WrongArchive:
     remedy = "Name a backup file, or the archive of `assent snapshot schedule --continuous`"
     return WrongArchive(f"{storage.address} has no base backup of an archive. {remedy}")
+
+
+def _between(batch: EntryBatch, after_index: int, before_index: int) -> Iterator[EntryBatch]:
+    if count := max(0, before_index - after_index - 1):
+        yield EntryBatch(after_index + 1, batch.from_index(after_index + 1).entries[:count])
 
 
 def _bodies(batch: EntryBatch) -> Bodies:

@@ -60,6 +60,7 @@ class Service:
         self._expectation = Expectation(clients[1], cluster_folder.root.address, policy.every, warn)
         self._storage, self._policy, self._warn, self._on_base = storage, policy, warn, on_base
         self._is_stopping = threading.Event()
+        self._is_awaited = threading.Event()  # the archiver is to begin its next round at once
         self._threads: list[threading.Thread] = []
         self._fatal: Exception | None = None  # what has ended one of the threads
         self._good_rounds = 0  # in which all changes were saved
@@ -76,7 +77,7 @@ class Service:
             self._keeper.prune(self._keeper.catalog(self._archiver.owner))  # the storage may be full
             self._archiver.catch_up()
         self._keep()
-        self._archiver.catch_up()  # up to the base, and tells the nodes that the archive is of use
+        self._archiver.catch_up()  # tells the nodes that the archive is of use
         self._archiver.tell()
 
     def run(self, patience_seconds: float, on_look: Callable[[], None] = lambda: None) -> None:
@@ -89,6 +90,7 @@ class Service:
             self._watch(patience_seconds, on_look)
         finally:
             self._is_stopping.set()
+            self._is_awaited.set()
 
     def has_ended(self, seconds: float = END_SECONDS) -> bool:
         """After run(), waits a moment for the threads. False: one is still in a call."""
@@ -127,7 +129,11 @@ class Service:
 
     def _save_on(self) -> None:
         trouble, next_at = _Trouble("changes are being saved now", self._warn), 0.0
-        while not self._is_stopping.wait(max(0.0, next_at - time.monotonic())):
+        while not self._is_stopping.is_set():
+            self._is_awaited.wait(max(0.0, next_at - time.monotonic()))
+            self._is_awaited.clear()
+            if self._is_stopping.is_set():
+                return
             next_at = time.monotonic() + self._storage.write_every_seconds
             self.last_error = trouble.attempt(self._archiver.catch_up)
             self._good_rounds += self.last_error is None
@@ -151,11 +157,21 @@ class Service:
     def _keep(self) -> None:
         try:
             self._cluster_folder.repair()
-            keep_up(self._archiver, self._keeper, self._on_base)
+            keep_up(self._archiver, self._keeper, self._on_base, self._await_log if self._threads else None)
             self._cluster_folder.tend(self._policy, int(1000 * time.time()), self._is_serving, self._warn)
         finally:  # an archive whose bases fail is to be missed, too
             assert self._archiver.status is not None
             self._expectation.note(self._archiver.status, self._keeper.newest_base)
+
+    def _await_log(self, index: int) -> None:
+        """Waits in the keeper's thread, for as long as the archiver gets on."""
+        seen, until = -1, 0.0
+        while (saved_index := self._archiver.saved_index) < index:
+            if saved_index != seen:
+                seen, until = saved_index, time.monotonic() + TIDY_SECONDS
+                self._is_awaited.set()
+            if self._is_stopping.wait(LOOK_SECONDS) or time.monotonic() >= until:
+                raise AssentError("a base backup is not stored, because the changes before it are not saved")
 
     def _is_serving(self) -> bool:
         self._client.get("/")  # only a cluster with a majority answers
@@ -163,12 +179,23 @@ class Service:
         return Owner(status.cluster_id, status.origin) == self._archiver.owner
 
 
-def keep_up(archiver: Archiver, keeper: Keeper, on_base: Callable[[Base], None]) -> None:
-    """One round of the keeper's work."""
+def keep_up(
+    archiver: Archiver,
+    keeper: Keeper,
+    on_base: Callable[[Base], None],
+    await_log: Callable[[int], None] | None = None,
+) -> None:
+    """One round of the keeper's work. Without `await_log`, the caller's thread also owns the archiver."""
+
+    def save_log(index: int) -> None:
+        if archiver.saved_index < index:
+            archiver.catch_up()
+
     owner = archiver.owner
     assert owner is not None, "no node has been asked yet"
     saved_index = archiver.saved_index  # before the listing, which must therefore have it
     catalog = keeper.catalog(owner)
+    archiver.listed_index = catalog.last_index
     if catalog.restorable_index < (last_index := max(catalog.last_index, saved_index)):
         was_whole = archiver.needed_index <= archiver.based_index
         # The gap may have been written by any archiver.
@@ -182,7 +209,7 @@ def keep_up(archiver: Archiver, keeper: Keeper, on_base: Callable[[Base], None])
         catalog = keeper.prune(catalog)
     try:
         if keeper.is_base_due(catalog, archiver.needed_index, archiver.doubted_index):
-            base = keeper.take_base(owner, catalog.last_index)
+            base = keeper.take_base(owner, catalog.last_index, await_log or save_log)
             archiver.based_index = base.log_index
             on_base(base)
             catalog = keeper.catalog(owner)
