@@ -40,6 +40,7 @@ from kvstore.node.key_file_watch import join_guard
 from kvstore.node.message_tags import make_codec
 from kvstore.node.seeded.process import run_seeded
 from kvstore.node.seeded.run_loop import RunLoop
+from kvstore.node.seeded.successor_mark import refuse_marked
 from kvstore.node.side_processes import etcd_process, http_process
 from kvstore.node.source_watch import SourceWatch
 from kvstore.node.systemd import ServiceManager
@@ -120,6 +121,7 @@ class _Process(NamedTuple):
             settings, lambda: self.stopping.is_asked, self.guard, self.manager, hosts
         ):
             with closing(directory):
+                refuse_marked(directory)
                 cluster_id = self.serve(settings, directory, hosts)
             if cluster_id is None:
                 return

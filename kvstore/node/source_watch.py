@@ -64,7 +64,11 @@ def fault_of(source: Source, known: Known) -> str:
         what = "empty" if source.kind == "empty" else "a single backup"
         return f"is {what}, but {archived}" if known.archives else ""
     if successor := source.successor_of(known.cluster_id):
-        return f"has gone on with the cluster {successor}, which was restored in the place of this one"
+        return (
+            f"has gone on with the cluster {successor}, which was restored in the place of this one. If that "
+            f"is a trial copy, delete its folder {successor} and the file newest there. If programs have "
+            "used it, stop this cluster, or go on with `assent cluster recover`, which raises the revision"
+        )
     writers = [each.cluster_id for each in source.clusters]
     if writers and not {known.cluster_id, *known.replaced}.intersection(writers):
         return f"is the archive of another cluster, {writers[-1]}"

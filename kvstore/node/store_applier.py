@@ -175,6 +175,11 @@ class StoreApplier(ApplierActor):
     def causes(self, members: Configuration) -> Iterator[AlarmCause]:
         return store_causes(self._store, members)
 
+    def replaced_clusters(self) -> list[str]:
+        """Returns none before the raise, because the cluster has given out no revision until then."""
+        store = self._store
+        return [] if store.numbering.awaits_raise else [each for each, _ in store.history.descent.replaced]
+
     def known_archives(self, cluster_id: int) -> Known | None:
         """Returns None for a store that cannot know any, such as the empty one at the start of a rebuild."""
         return Known.of(cluster_id, self._store.history) if self._store.cluster_version >= 4 else None

@@ -120,6 +120,8 @@ def build_system(
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     _acquaint(applier, gateway, replication)
+    if origin.seeding is not None:
+        origin.seeding.follow_replaced(applier.replaced_clusters)
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)

@@ -7,7 +7,7 @@ data is fenced, or the cluster has replaced it, the node asks for a new place, a
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from math import inf
 from typing import Final, NamedTuple
@@ -39,6 +39,8 @@ class Seeding(NamedTuple):
     no_repair: bool = False
     lacks_room: Callable[[], str] = lambda: ""  # why its disk could not take a second copy
     no_founding: bool = False
+    # Gets a function that returns the ids of the clusters above whose revisions the node's store has served.
+    follow_replaced: Callable[[Callable[[], Iterable[str]]], None] = lambda ask: None
 
 
 class Facts(NamedTuple):

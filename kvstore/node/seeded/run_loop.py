@@ -7,7 +7,7 @@ system that waits or serves, and `end`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from actors import Actor, Address, Clock, Codec, System, Transport, ZeroMqTransport
 from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
@@ -15,7 +15,8 @@ from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import check_ids, has_outdated_list
 from kvstore.node.node_without_cluster import CLIENT_PORT
 from kvstore.node.seeded.directory import SeededDirectory
-from kvstore.node.seeded.superseded import Superseded
+from kvstore.node.seeded.successor_mark import mark_successor, marked_successor
+from kvstore.node.seeded.superseded import Replaced, Superseded
 from kvstore.node.seeded.waiting import SeededWaiting, Surroundings
 from kvstore.seeds.founding import Join
 from kvstore.seeds.member import Seeding
@@ -48,6 +49,9 @@ class RunLoop:
         self._damaged: tuple[int, int] | None = None
         self._served = 0  # the cluster whose data the path has led to, until it was displaced
         self._successor = ""  # the cluster that has replaced the one of the present data
+        self._is_marked = False  # the data says so itself, and not only the archive
+        self._ask_replaced: Callable[[], Iterable[str]] = tuple  # asks the store of the present phase
+        self._successors: dict[str, str] = {}  # the clusters that this process has served, by predecessor
         self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
         self._rejoins: int | None = None  # the cluster that has given a displaced node its place
 
@@ -67,7 +71,8 @@ class RunLoop:
         directory = self._home.open()
         try:
             check_ids(self._settings, directory.founding)
-            is_outdated = has_outdated_list(self._settings, directory)
+            marked = self._marked_successor(directory)
+            is_outdated = not marked and has_outdated_list(self._settings, directory)
         except StorageError:
             directory.close()
             raise
@@ -77,12 +82,24 @@ class RunLoop:
             self._home.sign_lock()
             return None
         self._served = int(directory.identity.cluster_id, 16)
-        self._successor = self._successor_of_served(is_starting=True)
+        self._is_marked = bool(marked)
+        self._successor = marked or self._successor_of_served(is_starting=True)
         if self._successor:
             directory.close()
             self._home.lock()
             return None
         return directory
+
+    def _marked_successor(self, directory: DataDirectory) -> str:
+        """Marks the data first, if this process has served its successor. The next process would not know."""
+        successor = self._successors.get(directory.identity.cluster_id)
+        if successor and not marked_successor(directory):
+            mark_successor(directory, successor)
+        return marked_successor(directory)
+
+    def _note_replaced(self) -> None:
+        own = f"{self._served:016x}"
+        self._successors |= {each: own for each in self._ask_replaced() if each != own}
 
     def _successor_of_served(self, *, is_starting: bool) -> str:
         return self._world.successor_of(self._served, is_starting) if self._settings.restore_from else ""
@@ -97,8 +114,9 @@ class RunLoop:
     ) -> System:
         """Returns the system of a phase without data. `settings` have the node's present address."""
         system = System(settings.name, transport, clock, codec, cluster_id=None, welcomes_strangers=True)
+        replaced = Replaced(self._served, self._successor, self._is_marked)
         actor = (
-            Superseded(settings, self._home, self._world, about, self._served, self._successor)
+            Superseded(settings, self._home, self._world, about, replaced)
             if self._successor
             else SeededWaiting(settings, self._home, self._world, self._damaged, about, self._served)
         )
@@ -124,10 +142,15 @@ class RunLoop:
             settings.no_repair,
             lambda: home.lack_of_room(settings.disk_reserve_mib << 20),
             settings.no_founding,
+            self._follow_replaced,
         )
+
+    def _follow_replaced(self, ask: Callable[[], Iterable[str]]) -> None:
+        self._ask_replaced = ask
 
     def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:
         """A node that serves does this each second. Its source may not have answered at the start."""
+        self._note_replaced()
         if self._successor_of_served(is_starting=False):
             self.stop()
         return self._world.look_up(is_searching)
@@ -143,7 +166,8 @@ class RunLoop:
     def end(self, error: StorageError | None = None) -> None:
         """To be called when a phase has closed its files. Raises `error` again, unless a rebuild repairs
         it."""
-        self.stop = lambda: None
+        self._note_replaced()
+        self.stop, self._ask_replaced = lambda: None, tuple
         leaves_for, self._leaves_for = self._leaves_for, []
         try:
             self._end(error, leaves_for)

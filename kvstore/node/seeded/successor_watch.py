@@ -1,7 +1,7 @@
 """Asks the source of `--restore-from` whether a restored cluster has replaced this node's.
 
 A source may be slow or away, and must not keep a healthy cluster from starting. So a thread reads it, and a
-start waits only briefly. Once the source has named no successor, it is not asked again before the next start:
+start waits only so long. Once the source has named no successor, it is not asked again before the next start:
 a trial restore that writes to the same archive must not stop a cluster that runs.
 """
 
@@ -16,7 +16,7 @@ from kvstore.node.config.settings import NodeSettings
 
 log = logging.getLogger("assent.seeds")
 
-START_SECONDS: Final = 3.0  # for which a start waits for the answer
+START_SECONDS: Final = 15.0  # for which a start waits for the answer, which takes a dozen calls to a bucket
 AGAIN_SECONDS: Final = 10.0
 
 

@@ -1,19 +1,22 @@
 """A node with seeds whose cluster was replaced by a restored one. It serves nobody, and waits for a person.
 
 Both clusters may have writes that the other lacks, so the node changes nothing and asks for no place. It
-tells the others of its data, so that they found nothing.
+tells the others of its data, so that they found nothing. What only the archive says ends with the
+successor's folder. A mark on the data (`successor_mark.py`) never ends.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from typing import NamedTuple
 
 from actors import Address
 from kvstore.gateway.alarms.alarm_list import Alarms
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.node_without_cluster import WaitingActor
 from kvstore.node.seeded.directory import SeededDirectory, copies_aside
+from kvstore.node.seeded.successor_mark import way_back
 from kvstore.node.seeded.waiting import WARN_AGAIN_SECONDS, Surroundings
 from kvstore.protocol.admin import ALREADY_INITIALISED, Initialise, encode_change_refused
 from kvstore.remedies import AlarmCause
@@ -25,6 +28,12 @@ log = logging.getLogger("assent.seeds")
 TICK_SECONDS = 1.0
 
 
+class Replaced(NamedTuple):
+    cluster_id: int
+    successor: str
+    is_marked: bool  # otherwise only the archive says so
+
+
 class Superseded(WaitingActor):
     """Owned by the system that waits, which it stops when the data or the source's word changes."""
 
@@ -34,24 +43,18 @@ class Superseded(WaitingActor):
         directory: SeededDirectory,
         world: Surroundings,
         about: dict[str, object],
-        cluster_id: int,
-        successor: str,
+        replaced: Replaced,
     ) -> None:
         super().__init__(settings, about)
         self.stop: Callable[[], None] = lambda: None
         self._home = directory
         self._world = world
+        self._is_marked, cluster_id = replaced.is_marked, replaced.cluster_id
         self._own = Hello(settings.name, settings.advertised_peer, State.REPLACED, cluster_id, has_seeds=True)
         self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
         self._alarms = Alarms(world.unix_time)
         self._tell_at = 0.0
-        self._reason = (
-            f"{settings.name} has data of cluster {cluster_id:016x}, which was replaced by the restored "
-            f"cluster {successor}, as {settings.restore_from} tells. Is the right volume mounted? To go on "
-            "with the restored cluster, give this node its directory of that cluster, or an empty one, and "
-            "keep this one. To go on with this data, and lose what was written since the restore, stop the "
-            "restored cluster, and start these nodes with a new archive in --restore-from, or with none"
-        )
+        self._reason = _reason(settings, replaced)
 
     def on_start(self) -> None:
         self.on_deadline()
@@ -66,7 +69,8 @@ class Superseded(WaitingActor):
 
     def on_deadline(self) -> None:
         now = self.now()
-        if self._home.is_displaced() or not self._world.successor_of(self._own.cluster_id, False):
+        is_replaced = self._is_marked or self._world.successor_of(self._own.cluster_id, False)
+        if self._home.is_displaced() or not is_replaced:
             self.stop()
             return
         if now >= self._tell_at:
@@ -89,3 +93,22 @@ class Superseded(WaitingActor):
 
     def _refusal(self) -> str:
         return self._reason
+
+
+def _reason(settings: NodeSettings, replaced: Replaced) -> str:
+    source, successor = settings.restore_from.rstrip("/"), replaced.successor
+    known = "which has served on this node" if replaced.is_marked else f"as {source} tells"
+    reason = (
+        f"{settings.name} has data of cluster {replaced.cluster_id:016x}. It was replaced by the restored "
+        f"cluster {successor}, {known}. Is the right volume mounted? To go on with the restored cluster, "
+        f"give this node its directory of that cluster, or an empty one, and keep this one. "
+        f"{way_back(settings.data_dir)}"
+    )
+    if settings.bump_revision:
+        reason += ". Before the start, raise --bump-revision by more than the restored cluster has written"
+    if not replaced.is_marked:
+        reason += (
+            f". If {successor} is only a trial copy that your programs have never used, stop its archiver, "
+            f"and delete the folder {source}/{successor} and the file {source}/newest. This node then goes on"
+        )
+    return reason

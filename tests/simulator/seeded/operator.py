@@ -62,7 +62,9 @@ class Operator:
             if era is None and node.alive:
                 cluster.kill(node)  # a node that has heard of data would found nothing
             mounted = {name: node.mounted for name, node in cluster.nodes.items()}
-            is_foreign = node.mounted.data is None or node.mounted.data.era is not era
+            is_foreign = (
+                node.mounted.data is None or node.mounted.data.era is not era or node.mounted.is_marked
+            )
             if best[name] is not node.mounted and (is_foreign or not can_decide(era, mounted)):
                 cluster.trace.say(name, "volume chosen")
                 cluster.mount(node, best[name])
@@ -73,6 +75,7 @@ class Operator:
         """The one that the cluster knows; else any of its own, or an empty one."""
         known = [each.storage_ids.get(node.name) for each in era.deciding()]
         own = [each for each in (node.mounted, *node.shelf) if each.data and each.data.era is era]
+        own = [each for each in own if not each.is_marked]
         return max(own, key=lambda each: each.data.storage_id in known) if own else Volume(node)
 
     def _set_clocks_if_asked(self, leader: SeededNode) -> None:

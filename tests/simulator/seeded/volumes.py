@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, NamedTuple
 
+from kvstore.node.seeded import successor_mark
 from raft.disk.data_directory import ASIDE_NAME, IDENTITY_NAME, LOG_NAME
 from tests.simulator.disk import HostileDisk
 from tests.simulator.tracing import Violation
@@ -38,6 +39,11 @@ class Volume(HostileDisk):
         self._node = node
         self.data: Data | None = None
         self.is_damaged = False
+
+    @property
+    def is_marked(self) -> bool:
+        """Its node has served a successor of its data."""
+        return any(path.parent == _LOG and path.name.startswith(successor_mark.PREFIX) for path in self.names)
 
     def damage(self, rng: Random) -> str:
         """Flips a byte of the identity, a snapshot or a segment, or cuts one short. Returns its name."""
@@ -70,6 +76,10 @@ class Volume(HostileDisk):
     def _guard(self, path: Path, verb: str, *, is_leaving: bool = False) -> None:
         node, data = self._node, self.data
         if data is None or (path != _IDENTITY and path.parent != _LOG):
+            return
+        if verb == "creates" and path.name.startswith(successor_mark.PREFIX):
+            if all(each.restored_from is not data.era for each in data.era.led_eras()):
+                raise Violation(f"{node.name} marks data whose cluster has no successor")
             return
         if node.disk is self and node.directory is not None and not is_leaving:
             return  # the log's own work, which the other oracles judge

@@ -19,6 +19,7 @@ from kvstore.node.node import LIMITS
 from kvstore.node.seeded import successor_watch
 from kvstore.node.seeded.directory import SeededDirectory
 from kvstore.node.seeded.run_loop import RunLoop
+from kvstore.node.seeded.successor_mark import refuse_marked
 from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.source_watch import Source
 from kvstore.protocol.admin import join_address
@@ -28,7 +29,7 @@ from raft import Configuration
 from raft.core.entries import EntryBatch, HardState, SnapshotMeta
 from raft.disk.data_directory import DataDirectory, read_founding
 from raft.disk.directory_from_snapshot import restore_directory
-from raft.storage import CorruptLog, DirectoryChanged
+from raft.storage import CorruptLog, DirectoryChanged, WrongDirectory
 from tests.raft.disk.mounts import MountPoint
 from tests.raft.disk.simulated import Inode, PowerLoss, SimulatedDisk, write
 
@@ -257,6 +258,31 @@ def test_a_replaced_cluster_waits_and_changes_nothing():
     assert [alarm[0] for alarm in node.actor._status()["alarms"]] == ["node_waits"]
     node.successor = ""
     assert node.run(2) == OLD
+
+
+def test_only_the_word_of_an_archive_comes_with_the_folder_to_delete():
+    reason = Node(volume(), "the-new-one", restore_from="s3://b/archive/").run(1)
+    assert "s3://b/archive/the-new-one" in reason and "assent cluster recover /data" in reason
+
+
+@pytest.mark.parametrize("replaced", [OLD, f"{8:016x}"])
+def test_data_whose_successor_has_served_here_serves_no_more_even_after_a_restart(replaced):
+    node, disk = Node(SimulatedDisk()), volume()
+    before, new = data_of(disk), node.run(8)
+    node.loop.seeding().follow_replaced(lambda: [replaced])
+    node.point.mount(disk)
+    node.end(DirectoryChanged(DATA))
+    if replaced != OLD:
+        assert node.run(1) == OLD and data_of(disk) == before
+        return
+    assert new in node.run(5)
+    disk.lose_power(Random(1))
+    reason = Node(disk).run(5)
+    assert new in reason and "assent cluster recover" in reason and "delete" not in reason
+    assert data_of(disk) == before | {DATA / "wal" / f"replaced-by-{new}": b""}
+    disk.kill_process()
+    with pytest.raises(WrongDirectory, match="assent cluster recover"):
+        refuse_marked(DataDirectory(DATA, OLD, "n1", disk))
 
 
 def test_a_node_that_learns_late_of_a_successor_stops_serving():
