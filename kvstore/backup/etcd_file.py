@@ -13,6 +13,7 @@ import struct
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -28,6 +29,7 @@ _SECTOR_BYTES: Final = 512
 _BLOCK_BYTES: Final = 8 << 20
 _REVISION: Final = struct.Struct(">Qc8x")  # the revision, "_", and the place in its transaction
 _DELETED: Final = b"t"  # follows the revision of a deletion
+_COMPACTED: Final = (b"scheduledCompactRev", b"finishedCompactRev")
 _CORRUPT_ALARM: Final = 2
 _MAX_REVISION: Final = 1 << 62  # leaves room to count on
 
@@ -120,6 +122,16 @@ def read_etcd_file(file: Path) -> EtcdContent:
         raise failure_of(error, "read", file) from error
 
 
+def last_revision(file: Path) -> int:
+    """Returns the revision of read_etcd_file(), from a few pages. Raises DamagedTree, OSError."""
+    with file.open("rb") as opened:
+        size_bytes = os.fstat(opened.fileno()).st_size
+        tree = BoltFile(opened.fileno(), size_bytes - size_bytes % _SECTOR_BYTES)
+        places = [place for name, place in tree.backwards(b"meta") if name in _COMPACTED]
+        places += [place for place, _ in islice(tree.backwards(b"key"), 1)]
+    return max([1, *map(_revision_in, places)])
+
+
 def _lock(file: Path, descriptor: int) -> None:
     """A running etcd holds this lock, and reuses pages while they are read."""
     with suppress(OSError):  # some file systems have no locks
@@ -146,7 +158,7 @@ def _content_of(tree: BoltFile, has_hash: bool) -> EtcdContent:
         raise DamagedTree("it has no bucket of keys, so it may be the database of another program")
     meta = dict(tree.backwards(b"meta"))
     # A compaction may have removed all that the newest revisions wrote.
-    compacted = [meta[name] for name in (b"scheduledCompactRev", b"finishedCompactRev") if name in meta]
+    compacted = [meta[name] for name in _COMPACTED if name in meta]
     revision, records = _newest_records(tree, max([1, *map(_revision_in, compacted)]))
     users = {
         name: Account(b"" if _fields(options, _OPTIONS)[1] else password, roles)

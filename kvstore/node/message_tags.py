@@ -19,6 +19,7 @@ from kvstore.gateway.connections import Forwarded, OpenChannels, Returned
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.refusals import CatchingUp
 from kvstore.seeds.hello import Hello, Introduction
+from kvstore.seeds.sources import SourceEnd
 from raft.message_tags import register_messages
 
 # A tag is never reused: 131 and 134 had other meanings in releases 0.1 and 0.3.
@@ -33,6 +34,7 @@ PEER_TAGS: Final[dict[type, int]] = {
     MemoryNotice: 137,
     Introduction: 138,
     BehindNotice: 139,
+    SourceEnd: 140,
     Forwarded: 148,
     Returned: 149,
     OpenChannels: 150,

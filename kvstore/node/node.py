@@ -243,7 +243,7 @@ def _make_source_watch(settings: NodeSettings) -> SourceWatch | None:
         return None
     from kvstore.node.restore_source import read_source  # other nodes never load the code of archives
 
-    read = partial(read_source, settings.restore_from, settings.encryption_key)
+    read = partial(read_source, settings.restore_from, settings.encryption_key, tries_files=True)
     return SourceWatch(settings.restore_from, read, may_be_empty=settings.allow_empty_source)
 
 

@@ -6,34 +6,47 @@ Knows archives and backups, and nothing of the node that asks. A call blocks for
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from io import BytesIO
 from pathlib import Path
 from typing import Final
 
 from kvstore.archive.encrypted_storage import with_key
-from kvstore.archive.errors import DamagedArchive
-from kvstore.archive.lineage import Lineage
+from kvstore.archive.errors import DamagedArchive, FileMissing
+from kvstore.archive.lineage import Lineage, Part
 from kvstore.archive.storage import S3, Storage, archive_at, etcd_database_in
-from kvstore.backup.encryption import MAGIC, EncryptionKey, check_key, key_id_in
+from kvstore.backup.bbolt import DamagedTree
+from kvstore.backup.encryption import (
+    FIRST_BYTES,
+    MAGIC,
+    EncryptionKey,
+    Undecryptable,
+    check_key,
+    decrypted,
+    key_id_in,
+)
+from kvstore.backup.etcd_file import begins_as_etcd, last_revision
 from kvstore.errors import AssentError
 from kvstore.key_files import KeyFileUnusable, read_encryption_key
-from kvstore.node.source_watch import NO_BASE_YET, Source
+from kvstore.node.source_watch import NO_BASE_YET, End, Source
+from kvstore.protocol_codes import ETCD
+from raft.disk.snapshot_files import header_in
 from raft.storage import StorageError
 
 READ_ERRORS: Final = (AssentError, StorageError, KeyFileUnusable, OSError)
 # What file systems and tools put into an empty place. A folder in object storage may have a nameless object.
 _NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
-_HEAD_BYTES: Final = 512
 
 
-def read_source(address: str, key_file: Path | None) -> Source:
-    """Reports every failure of the storage or the key in its result."""
+def read_source(address: str, key_file: Path | None, *, tries_files: bool = False) -> Source:
+    """Reports every failure of the storage or the key in its result. `tries_files` fills its `denied`."""
     try:
         source, key = located(address, key_file)
         if (storage := archive_at(source, is_patient=False)) is None:
-            if isinstance(source, Path):  # of a bucket, only the whole file could be had
-                _check_head(etcd_database_in(source) or source, key)
-            return Source("backup")
-        return Source("empty") if is_empty(storage) else _of_lineage(Lineage(with_key(storage, key)))
+            return _of_backup(source, key)
+        if is_empty(storage):
+            return Source("empty")
+        return _of_lineage(Lineage(with_key(storage, key)), tries_files)
     except READ_ERRORS as error:
         return Source("unreadable", str(error))
 
@@ -59,21 +72,53 @@ def check_has_base(lineage: Lineage) -> None:
         )
 
 
-def _of_lineage(lineage: Lineage) -> Source:
+def _of_lineage(lineage: Lineage, tries_files: bool) -> Source:
     if not lineage.clusters:
         check_has_base(lineage)
-    last = lineage.based[-1] if lineage.based else None
-    newest = last.record.owner if last and last.record else None
-    why = lineage.why_uncertain() or ("" if last else NO_BASE_YET)
-    replaced, base_ms = (last.replaced, last.catalog.bases[-1].mark.time_ms) if last else ((), 0)
-    return Source("archive", why, tuple(lineage.clusters), newest, replaced, base_ms)
+    why = lineage.why_uncertain()
+    if not lineage.based:
+        return Source("archive", why or NO_BASE_YET, tuple(lineage.clusters))
+    last = lineage.based[-1]
+    newest, base_ms = last.record.owner if last.record else None, last.catalog.bases[-1].mark.time_ms
+    end = End(last.cluster_id, last.catalog.restorable_index) if last.cluster_id else None
+    denied = _why_denied(last) if tries_files else ""
+    return Source("archive", why, tuple(lineage.clusters), newest, last.replaced, base_ms, end, denied)
 
 
-def _check_head(file: Path, key: EncryptionKey | None) -> None:
-    """A packed file hides its key, and passes."""
-    with file.open("rb") as opened:
-        head = opened.read(_HEAD_BYTES)
+def _why_denied(part: Part) -> str:
+    """Whoever may list files may still lack the right to read them, or the key of the bucket."""
+    base = part.catalog.bases[-1]
+    following, newest = part.catalog.chain(base.log_index)[:1], part.catalog.log_files[-1:]
+    for name in sorted({base.name, *(each.name for each in following + newest)}):
+        try:
+            if part.catalog.sizes[name]:
+                part.storage.head(name, 1)
+        except FileMissing:
+            pass  # the archiver has merged or replaced it since the listing
+        except READ_ERRORS as error:
+            return str(error)
+    return ""
+
+
+def _of_backup(source: Path | str, key: EncryptionKey | None) -> Source:
+    """A packed file hides its key and its end, and passes."""
+    if isinstance(source, Path):
+        source = etcd_database_in(source) or source
+        with source.open("rb") as opened:
+            head = opened.read(FIRST_BYTES)
+    else:
+        from kvstore.archive.bucket import Bucket
+
+        folder, _, name = source.rpartition("/")
+        head = Bucket(folder, is_patient=False).head(name, FIRST_BYTES)
     if not head:
         raise AssentError("the file is empty. Name a backup")
     if key_id_in(head) or (head.startswith(b"ASSENT") and not MAGIC.startswith(head[: len(MAGIC)])):
-        check_key(file, key_id_in(head), key.id if key else "")
+        check_key(source, key_id_in(head), key.id if key else "")
+    with suppress(DamagedTree, Undecryptable):  # to find damage is the task of a restore
+        if begins_as_etcd(head) and isinstance(source, Path):
+            return Source("backup", end=End(ETCD, last_revision(source)))
+        plain = next(decrypted(BytesIO(head), key)) if key and key_id_in(head) else head
+        if header := header_in(plain):
+            return Source("backup", end=End(header.cluster_id, header.meta.index))
+    return Source("backup")

@@ -12,8 +12,11 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from actors import Actor, Address
+from kvstore.protocol.member_notes import note_of
+from kvstore.protocol_codes import ETCD
 from kvstore.remedies import AlarmCause
-from kvstore.state_machine.history.history import History
+from kvstore.state_machine.state_machine import StoreMachine
+from raft import Configuration
 
 if TYPE_CHECKING:
     from kvstore.archive.owner import Owner
@@ -26,6 +29,13 @@ DEADLINE_SECONDS: Final = 60.0
 STALE_MS: Final = 3_600_000  # the times of a base backup in its name and in the cluster are of two clocks
 
 
+class End(NamedTuple):
+    """What a restore from a source would bring back."""
+
+    cluster_id: str
+    position: int  # the last log index, or the revision of a file of etcd
+
+
 class Source(NamedTuple):
     kind: Literal["unreadable", "empty", "backup", "archive"]
     why: str = ""  # an unreadable source cannot be read, or an archive cannot be restored as it is
@@ -33,6 +43,8 @@ class Source(NamedTuple):
     newest: Owner | None = None  # the last of those that has saved a base backup
     replaced: tuple[str, ...] = ()  # the ids of the clusters before `newest`
     base_ms: int = 0  # when the last base backup of `newest` was taken; 0: not known
+    end: End | None = None  # None: names and heads do not tell
+    denied: str = ""  # why a file of an archive cannot be read, although its names can
 
     def successor_of(self, cluster_id: str) -> str:
         """Returns the id of the cluster that was restored in place of this one, or nothing."""
@@ -47,12 +59,18 @@ class Known(NamedTuple):
     replaced: tuple[str, ...] = ()  # the ids of the clusters that it was restored from
     archives: tuple[str, ...] = ()  # the names of its own
     base_ms: int = 0  # each of those has a base backup that is at least this new
+    source_end: int = 0  # the position of the last of `replaced` that it was restored from; 0: not known
+    is_descent_lost: bool = False  # it was restored by hand from a backup too old to note `replaced`
 
     @classmethod
-    def of(cls, cluster_id: int, history: History) -> Known:
+    def of(cls, cluster_id: int, store: StoreMachine, members: Configuration) -> Known:
+        history = store.history
         own = {name: notes.base_ms for name, notes in history.archives.by_name.items() if name}
         replaced = tuple(each for each, _ in history.descent.replaced)
-        return cls(f"{cluster_id:016x}", replaced, tuple(sorted(own)), min(own.values(), default=0))
+        archives, base_ms = tuple(sorted(own)), min(own.values(), default=0)
+        end = max((note_of(address).source_end for address in members.addresses.values()), default=0)
+        is_lost = bool(store.numbering.id_offset) and not replaced
+        return cls(f"{cluster_id:016x}", replaced, archives, base_ms, end, is_lost)
 
 
 def fault_of(source: Source, known: Known) -> str:
@@ -60,6 +78,11 @@ def fault_of(source: Source, known: Known) -> str:
     archived = f"this cluster is archived at {' and '.join(known.archives)}"
     if source.kind == "unreadable":
         return f"cannot be read: {source.why}"
+    if source.kind == "backup" and not known.archives and (what := _foreign(source.end, known)):
+        return (
+            f"is not what the cluster serves: it is {what}. To give up the present data for it, stop all "
+            "nodes, and start them on empty directories. Otherwise take the setting out"
+        )
     if source.kind != "archive":
         what = "empty" if source.kind == "empty" else "a single backup"
         return f"is {what}, but {archived}" if known.archives else ""
@@ -72,6 +95,10 @@ def fault_of(source: Source, known: Known) -> str:
     writers = [each.cluster_id for each in source.clusters]
     if writers and not {known.cluster_id, *known.replaced}.intersection(writers):
         return f"is the archive of another cluster, {writers[-1]}"
+    if source.denied:
+        return f"cannot be read: {source.denied}"
+    if source.newest and source.newest.cluster_id not in (known.cluster_id, *known.replaced):
+        return f"has gone on with the cluster {source.newest.cluster_id}, which this one does not come from"
     if source.why not in ("", NO_BASE_YET):  # an archiver may need long for its first base backup
         return f"cannot be restored without a person: {source.why}"
     if known.archives and known.cluster_id not in writers:
@@ -80,6 +107,19 @@ def fault_of(source: Source, known: Known) -> str:
     if is_newest and source.base_ms and source.base_ms + STALE_MS < known.base_ms:
         return f"lacks the newest base backup, so it is an old copy: {archived}"
     return ""
+
+
+def _foreign(end: End | None, known: Known) -> str:
+    """Returns what a file is, if it is known to be neither the origin of this cluster nor its backup."""
+    if end is None or end.cluster_id == known.cluster_id or known.is_descent_lost:
+        return ""
+    what = "a snapshot of etcd" if end.cluster_id == ETCD else f"a backup of the cluster {end.cluster_id}"
+    if known.replaced[-1:] != (end.cluster_id,):
+        return f"{what}, and this cluster was not restored from that"
+    if known.source_end in (0, end.position):
+        return ""
+    age = "an earlier" if known.source_end < end.position else "a later"
+    return f"{what}, and this cluster was restored from {age} state"
 
 
 class SourceWatch(Actor):

@@ -180,9 +180,9 @@ class StoreApplier(ApplierActor):
         store = self._store
         return [] if store.numbering.awaits_raise else [each for each, _ in store.history.descent.replaced]
 
-    def known_archives(self, cluster_id: int) -> Known | None:
+    def known_archives(self, cluster_id: int, members: Configuration) -> Known | None:
         """Returns None for a store that cannot know any, such as the empty one at the start of a rebuild."""
-        return Known.of(cluster_id, self._store.history) if self._store.cluster_version >= 4 else None
+        return Known.of(cluster_id, self._store, members) if self._store.cluster_version >= 4 else None
 
     # -- fair shares -----------------------------------------------------------------------------------
 

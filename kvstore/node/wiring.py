@@ -119,9 +119,7 @@ def build_system(
     sources.causes += [replication.causes, raising.causes]
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
-    _acquaint(applier, gateway, replication)
-    if origin.seeding is not None:
-        origin.seeding.follow_replaced(applier.replaced_clusters)
+    _acquaint(applier, gateway, replication, origin)
     election = _make_election(settings, rng)
     for actor in (gateway, replication, applier, election):
         system.add(actor)
@@ -131,16 +129,21 @@ def build_system(
         sources.causes.append(certificate_watch.causes)
     if source_watch is not None:
         system.add(source_watch)
-        sources.causes.append(lambda _: source_watch.causes(applier.known_archives(origin.cluster_id)))
+        known = partial(applier.known_archives, origin.cluster_id)
+        sources.causes.append(lambda members: source_watch.causes(known(members)))
     _open_ports(system, settings, transport, gateway, replication, applier)
     return system
 
 
-def _acquaint(applier: StoreApplier, gateway: GatewayActor, replication: StoreReplication) -> None:
-    """Gives the applier what it asks of the other actors without a message."""
+def _acquaint(
+    applier: StoreApplier, gateway: GatewayActor, replication: StoreReplication, origin: Origin
+) -> None:
+    """Lets the applier ask the other actors, and the run loop ask the applier, without a message."""
     applier.address_of = gateway.address_of
     applier.hide_past_until(replication.past_end)
     applier.send_watchers_away_while(gateway.node, lambda: gateway.gossip.is_behind())
+    if origin.seeding is not None:
+        origin.seeding.follow_replaced(applier.replaced_clusters)
 
 
 def _open_ports(

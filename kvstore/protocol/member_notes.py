@@ -28,6 +28,7 @@ class Note(NamedTuple):
     rebuilt_at: int = 0  # when it last began again, in seconds since 1970
     restored_to: int = 0  # the moment from which the founders restored this cluster, in the same unit
     bump: int = 0  # the --bump-revision of `snapshot restore`, for the first leader
+    source_end: int = 0  # where the founders' source ended: its log index, or the revision of a file of etcd
 
 
 def note_of(address: str) -> Note:

@@ -17,6 +17,7 @@ from kvstore.protocol.admin import join_address
 from kvstore.protocol.member_notes import Note, note_of, with_note
 from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
+from kvstore.seeds.sources import SourceEnd, conflict
 
 # Members call every second, and connect again within two. So the founders hear those that reach them.
 LISTEN_SECONDS: Final = 4.0
@@ -42,11 +43,13 @@ class View(NamedTuple):
     may_found: bool = True
     lacks_room: str = ""  # why its disk could not take the cluster's data
     is_namesake: bool = False  # lately, it has run beside the member of its name
+    ends: Mapping[str, SourceEnd] = {}  # of the founders' sources, as far as they have told them
 
 
 class Wait(NamedTuple):
     reason: str
     needs_operator: bool = True
+    voids_restore: bool = False  # what was restored meanwhile is from a wrong source
 
 
 class Promise(NamedTuple):
@@ -310,11 +313,21 @@ def _agree(view: View, heard: list[Hello]) -> Decision:
         return _promise(own, plan)
     if late := [each.name for each in heard if each.promise != plan]:
         return Wait(f"{own.name} waits for the promise of {_listed(late)}")
+    if (waits := _for_sources(view, names)) is not None:
+        return waits
     if first is not own:
         return Wait(f"{own.name} waits for {first.name} to make the cluster's first state")
     note = Note(voters=len(heard), founder=1)
     addresses = {each.name: with_note(join_address(each.endpoint, each.offered_id), note) for each in heard}
     return Found(plan.cluster_id, addresses)
+
+
+def _for_sources(view: View, names: tuple[str, ...]) -> Wait | None:
+    first, *others = ends = [view.ends.get(name, SourceEnd(name)) for name in names]
+    if reading := [end.name for end in ends if end.is_reading]:
+        return Wait(f"{view.own.name} waits until --restore-from is read on {_listed(reading)}", False)
+    reason = next(filter(None, (conflict(first, other) for other in others)), "")
+    return Wait(reason, voids_restore=True) if reason else None
 
 
 def _promise(own: Hello, plan: Plan) -> Promise | Wait:

@@ -358,6 +358,12 @@ def _is_seal(behind: bytes, end: int) -> bool:
     return len(behind) == zeros + _DIGEST_BYTES and not any(behind[:zeros])
 
 
+def header_in(head: bytes) -> SnapshotHeader | None:
+    """Return the header in the first bytes of a file, if it is whole and of this version."""
+    header = decode_header(head[: _FIXED.size], lambda length, offset: head[offset : offset + length])
+    return None if isinstance(header, str) or header.version != FORMAT_VERSION else header
+
+
 def decode_header(fixed: bytes, pread: Callable[[int, int], bytes]) -> SnapshotHeader | str:
     """Return the header that begins with these bytes, or the reason why there is none."""
     if len(fixed) < _FIXED.size:

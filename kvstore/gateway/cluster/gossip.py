@@ -30,6 +30,7 @@ from kvstore.remedies import AlarmCause
 from kvstore.seeds.hello import Hello, Introduction, State, in_order
 from kvstore.seeds.member import Facts, Held, Member, Seeding
 from kvstore.seeds.neighbours import MAX_WAYS
+from kvstore.seeds.sources import SourceEnd
 from raft.actor_messages import (
     MembershipChanged,
     NodeFenced,
@@ -212,6 +213,8 @@ class Gossip:
     def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
         for _, message in batch:
             if type(message) is Introduction and self.member.neighbours.meet(message, self._host.now()):
+                continue
+            if type(message) is SourceEnd:  # its sender has not yet heard that the founding is over
                 continue
             if type(message) is not Hello or not self.member.neighbours.hear(message, self._host.now()):
                 self._counters["malformed_hello"] += 1

@@ -24,6 +24,7 @@ from kvstore.backup.loading import load_backup
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.restore_source import READ_ERRORS, check_has_base, is_empty, located
 from kvstore.protocol.member_notes import Note, with_note
+from kvstore.protocol_codes import ETCD
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.disk.file_system import Files
@@ -82,7 +83,8 @@ def _restore(
     machine.await_raise(replaced)
     # No source can tell what happened after its last moment, so a person has to look.
     machine.history.descent.has_unconfirmed_users = True
-    note = Note(restored_to=found.time_ms // 1000)
+    end = machine.revision if rebuilt.cluster_id == ETCD else machine.applied_index
+    note = Note(restored_to=found.time_ms // 1000, source_end=end)
     addresses = {name: with_note(address, note) for name, address in addresses.items()}
     meta, content = snapshot_of(rebuilt, Configuration(addresses, addresses=addresses).encode())
     ids = f"{cluster_id:016x}", settings.name, f"{storage_id:016x}"

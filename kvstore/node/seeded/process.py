@@ -10,12 +10,14 @@ import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import closing
+from functools import partial
 
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.seeded.seed_addresses import SeedAddresses
 from kvstore.node.seeded.successor_watch import SuccessorWatch
 from kvstore.node.seeded.waiting import Surroundings
+from kvstore.node.source_watch import Source
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, Files, OsFiles
 from raft.disk.held_directory import hold
@@ -41,7 +43,8 @@ def run_seeded(settings: NodeSettings, run_phase: RunPhase, is_stopping: Callabl
             return found
 
         successor_of = SuccessorWatch(settings).successor_of
-        world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time, successor_of)
+        read = partial(_begin_reading, settings)
+        world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time, successor_of, read)
         loop: RunLoop = RunLoop(settings, OsFiles(), world)
         with closing(loop):
             while not is_stopping():
@@ -62,6 +65,21 @@ def _run_once(settings: NodeSettings, loop: RunLoop, run_phase: RunPhase) -> Non
         loop.end(error)
     else:
         loop.end()
+
+
+def _begin_reading(settings: NodeSettings) -> Future[Source]:
+    result = Future[Source]()
+
+    def read() -> None:
+        from kvstore.node.restore_source import read_source  # slow to load
+
+        try:
+            result.set_result(read_source(settings.restore_from, settings.encryption_key))
+        except Exception as error:  # whatever a storage sends, it only makes this source unknown
+            result.set_result(Source("unreadable", repr(error)))
+
+    threading.Thread(target=read, name="source", daemon=True).start()
+    return result
 
 
 class _Restorer:

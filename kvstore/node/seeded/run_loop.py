@@ -46,6 +46,7 @@ class RunLoop:
         self._settings = settings
         self._world = world
         self._home = SeededDirectory(settings.data_dir, settings.name, files, world.rng)
+        self._is_first = True  # no phase has begun yet
         self._damaged: tuple[int, int] | None = None
         self._served = 0  # the cluster whose data the path has led to, until it was displaced
         self._successor = ""  # the cluster that has replaced the one of the present data
@@ -62,7 +63,7 @@ class RunLoop:
 
     def open(self) -> DataDirectory | None:
         """Returns None if the node has to wait. Errors of the disk side go to `end`."""
-        self._successor = ""
+        self._successor, is_first, self._is_first = "", self._is_first, False
         if self._home.is_displaced():
             self._read_anew(DirectoryChanged(self._home.path))
         if not self._home.prepare() or self._damaged:
@@ -88,6 +89,9 @@ class RunLoop:
             directory.close()
             self._home.lock()
             return None
+        if is_first and self._settings.restore_from:
+            reason = f"{self._home.path} has the data of cluster {self._served:016x}"
+            log.info("event=source_not_restored source=%r reason=%r", self._settings.restore_from, reason)
         return directory
 
     def _marked_successor(self, directory: DataDirectory) -> str:

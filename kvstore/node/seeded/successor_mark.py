@@ -41,5 +41,6 @@ def way_back(path: Path) -> str:
     return (
         "To go back to this data, and lose what was written since the restore, stop the nodes of both "
         f"clusters, and run `assent cluster recover {path}` on one of them. That raises the revision, so "
-        "that no lock token is given out twice. Then start the others on empty directories, with a new archive"
+        "that no lock token is given out twice. Then start the others on empty directories, and use a new "
+        "archive"
     )

@@ -8,15 +8,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from random import Random
 from typing import Final, NamedTuple
 
-from actors import Address
+from actors import Address, EndpointUnusable
 from kvstore.gateway.alarms.alarm_list import Alarms
 from kvstore.gateway.cluster.peers import Announce
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.node_without_cluster import WaitingActor
 from kvstore.node.seeded.directory import SeededDirectory, copies_aside
+from kvstore.node.seeded.founder_sources import FounderSources, ReadSource
 from kvstore.protocol.admin import (
     ALREADY_INITIALISED,
     Initialise,
@@ -31,6 +33,7 @@ from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait
 from kvstore.seeds.hello import Hello, Hold, State, in_order
 from kvstore.seeds.member import SETTLE_SECONDS
 from kvstore.seeds.neighbours import FRESH_SECONDS, MAX_NEIGHBOURS, LookUp, Neighbours
+from kvstore.seeds.sources import SourceEnd
 from raft.core.raft_config import MEBIBYTE
 
 log = logging.getLogger("assent.seeds")
@@ -60,6 +63,7 @@ class Surroundings(NamedTuple):
     rng: Random
     unix_time: Callable[[], float]
     successor_of: SuccessorOf = lambda cluster_id, is_starting: ""
+    read_source: ReadSource | None = None  # without it, the founders do not compare their sources
 
 
 class SeededWaiting(WaitingActor):
@@ -90,6 +94,8 @@ class SeededWaiting(WaitingActor):
         self._asked: tuple[tuple[str, ...], float] = (), 0.0  # the founders of an init, and until when
         self._restoring: tuple[Found, Future[bool | str]] | None = None
         self._unusable = "", 0.0  # what is wrong with the source, and when to try it again
+        read = world.read_source if settings.restore_from else None
+        self._sources = FounderSources(settings.name, settings.restore_from, read) if read else None
         self._reason, self._tell_at = "", 0.0
         self._name_in_use_since: float | None = None
         self._is_namesake_until = 0.0
@@ -106,6 +112,8 @@ class SeededWaiting(WaitingActor):
 
     def receive_calls(self, batch: list[tuple[Address, object]]) -> None:
         for _, hello in batch:
+            if type(hello) is SourceEnd and self._sources is not None:
+                self._sources.hear(hello, self.now())
             if type(hello) is not Hello or not self._neighbours.hear(hello, self.now()):
                 continue
             if hello.endpoint != self._settings.advertised_peer:
@@ -122,15 +130,28 @@ class SeededWaiting(WaitingActor):
         if self._has_other_data(now):
             return
         self._note_namesake(now)
-        view = self._view(now)
+        view = self._with_sources(self._view(now), now)
         decision = founding.decide(view)
-        waits = self._restore(decision, now) if self._restoring else self._carry_out(decision, view, now)
+        waits = (self._restore if self._restoring else self._carry_out)(decision, view, now)
         if self._is_done:
             self.stop()
             return
         self._say(waits, now)
         self._neighbours.call(self._view(now).own, now, is_searching=True)
         self.set_deadline(now + TICK_SECONDS)
+
+    def _with_sources(self, view: View, now: float) -> View:
+        """Also tells the others of this node's source, ahead of each hello that may have its promise."""
+        founders = view.own.founders
+        may_found = view.may_found and not (self._damaged or self._witnesses or self._served)
+        if self._sources is None or not may_found or self.node not in founders or len(founders) == 1:
+            return view
+        ends = self._sources.ends(now)
+        for hello in view.others:
+            if hello.name in founders and hello.has_seeds:
+                with suppress(EndpointUnusable):
+                    self.call(hello.endpoint, ends[self.node])
+        return view._replace(ends=ends)
 
     def _has_other_data(self, now: float) -> bool:
         """If so, the node asks for nothing any more, and ends this phase to read it."""
@@ -213,22 +234,24 @@ class SeededWaiting(WaitingActor):
                 if now < self._unusable[1]:
                     return Wait(self._unusable[0])
                 self._restoring = decision, self._world.restore(cluster_id, self._home.make_way(), members)
+                if self._sources is not None and view.ends:
+                    self._sources.read_anew(now)
             case Found(cluster_id, members) | Join(cluster_id, members):
                 self._begin(cluster_id, members, "founded" if isinstance(decision, Found) else "joined")
             case Wait():
                 return decision
         return None
 
-    def _restore(self, decision: founding.Decision, now: float) -> Wait | None:
+    def _restore(self, decision: founding.Decision, view: View, now: float) -> Wait | None:
         """A restore takes time, in which a member of an earlier cluster may call, or a founder may go."""
         assert self._restoring is not None
         found, result = self._restoring
-        if not result.done():
+        if not result.done() or (view.ends and self._sources and self._sources.is_awaited):
             return Wait(
                 self._unusable[0] or f"it restores {self._settings.restore_from}", bool(self._unusable[0])
             )
         outcome = result.result()
-        if outcome is True and isinstance(decision, Wait) and not self._witnesses:
+        if isinstance(decision, Wait) and not (decision.voids_restore or self._witnesses) and outcome is True:
             return decision  # a founder is silent, and may return with its disk or with an empty one
         self._restoring = None
         self._unusable = (outcome, now + RESTORE_AGAIN_SECONDS) if isinstance(outcome, str) else ("", 0.0)

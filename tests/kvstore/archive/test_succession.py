@@ -310,6 +310,22 @@ def test_a_changed_record_is_read_or_refused(site, seed):
             assert Lineage(site.root).newest().folder == ""
 
 
+@pytest.mark.parametrize("prefix", ["base-", "changes-"])
+def test_a_source_tells_of_files_that_can_be_listed_and_not_read(site, prefix, monkeypatch):
+    site.first()
+    assert not read_source(str(site.path), None, tries_files=True).denied
+    newest = max(site.path.glob(f"{prefix}*"))
+    opens = Path.open
+
+    def open_unless_denied(path, *more, **options):  # no mode keeps root out
+        if path == newest:
+            raise PermissionError(13, "Permission denied")
+        return opens(path, *more, **options)
+
+    monkeypatch.setattr(Path, "open", open_unless_denied)
+    assert newest.name in read_source(str(site.path), None, tries_files=True).denied
+
+
 def test_a_source_tells_what_it_is_without_a_restore(site, tmp_path):
     def read(path=site.path, key=None):
         return read_source(str(path), key)
@@ -318,6 +334,8 @@ def test_a_source_tells_what_it_is_without_a_restore(site, tmp_path):
     first = site.first()
     backup = backup_of(first, tmp_path / "backup")
     assert (read().kind, read().why, read(backup).kind) == ("archive", "", "backup")
+    assert read(backup).end == (first.cluster_id, first.machine.applied_index)
+    assert read().end == (first.cluster_id, Lineage(site.root).store_at(None).machine.applied_index)
     write_encryption_key(tmp_path / "key", b"k" * 32)
     assert read(key=tmp_path / "key").kind == read(backup, tmp_path / "key").kind == "unreadable"
     old = read().newest.cluster_id

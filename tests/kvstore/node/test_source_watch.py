@@ -6,12 +6,13 @@ import pytest
 
 from kvstore.archive.owner import Owner
 from kvstore.node import source_watch
-from kvstore.node.source_watch import NO_BASE_YET, STALE_MS, Known, Source, SourceWatch, fault_of
+from kvstore.node.source_watch import NO_BASE_YET, STALE_MS, End, Known, Source, SourceWatch, fault_of
 from tests.harness.waiting import wait_for
 
 OLD, OWN = Owner("old", 1), Owner("own", 2)
 NEW, RESTORED = Known("own"), Known("own", ("old",))
 ARCHIVED = Known("own", ("old",), ("/archive",), 2 * STALE_MS)
+MOVED = Known("own", ("etcd",), source_end=5)
 
 
 def archive(*clusters, base_ms=2 * STALE_MS, why=""):
@@ -30,6 +31,16 @@ def archive(*clusters, base_ms=2 * STALE_MS, why=""):
         (Source("unreadable", "no key"), NEW, "no key"),
         (Source("empty"), ARCHIVED, "/archive"),
         (Source("backup"), ARCHIVED, "/archive"),
+        (Source("backup", end=End("etcd", 5)), MOVED, ""),
+        (Source("backup", end=End("own", 9)), MOVED, ""),
+        (Source("backup", end=End("old", 9)), RESTORED, ""),
+        (Source("backup", end=End("old", 9)), NEW._replace(is_descent_lost=True), ""),
+        (Source("backup", end=End("etcd", 6)), MOVED, "from an earlier state"),
+        (Source("backup", end=End("etcd", 4)), MOVED, "from a later state"),
+        (Source("backup", end=End("etcd", 5)), NEW, "not restored from that"),
+        (Source("backup", end=End("old", 5)), MOVED, "the cluster old"),
+        (archive(OWN)._replace(denied="Permission denied"), ARCHIVED, "cannot be read: Permission"),
+        (archive(OLD, Owner("sibling", 3)), RESTORED, "sibling"),
         (archive(OLD), NEW, "another cluster"),
         (archive(OLD), ARCHIVED, "ends before"),
         (archive(OWN, OLD), NEW, "gone on"),

@@ -8,6 +8,7 @@ import pytest
 
 from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait, decide, founders_of
 from kvstore.seeds.hello import Hello, Plan, State
+from kvstore.seeds.sources import SourceEnd
 from raft import Configuration
 
 NAMES = ("a", "b", "c")
@@ -62,6 +63,37 @@ def test_the_first_founder_proposes_the_others_promise_and_then_it_founds():
 )
 def test_a_node_says_why_it_founds_nothing(seen, reason):
     assert reason in decide(seen).reason
+
+
+def ends_at(cluster_id: str, position: int, **changes) -> SourceEnd:
+    return SourceEnd("", False, True, cluster_id, (), position, position)._replace(**changes)
+
+
+@pytest.mark.parametrize(
+    ("first", "other", "reason"),
+    [
+        (ends_at("x", 5), ends_at("x", 5), ""),
+        (ends_at("x", 5), ends_at("x", 4), ""),
+        (ends_at("x", 5), ends_at("x", 6, first_position=5), ""),
+        (ends_at("x", 5), ends_at("", 0), ""),
+        (ends_at("x", 5), SourceEnd(""), ""),
+        (SourceEnd(""), ends_at("x", 5), ""),
+        (ends_at("y", 1, replaced=("x",)), ends_at("x", 5), ""),
+        (ends_at("x", 5), ends_at("x", 6), "older than that of c"),
+        (ends_at("x", 5), ends_at("y", 1, replaced=("x",)), "older than that of c"),
+        (ends_at("", 0), ends_at("x", 1), "empty"),
+        (ends_at("x", 5), ends_at("y", 1), "of cluster y"),
+        (ends_at("x", 5), SourceEnd("", is_reading=True), "read on c"),
+    ],
+)
+def test_founders_wait_only_for_a_newer_source_or_that_of_another_cluster(first, other, reason):
+    a, b, c = (each.promising(PLAN) for each in (A, B, C))
+    ends = {"a": first._replace(name="a"), "c": other._replace(name="c")}  # b is of 0.6, and tells nothing
+    if reason:
+        assert reason in decide(view(a, b, c, ends=ends)).reason
+        assert reason in decide(view(c, a, b, ends=ends)).reason
+    else:
+        assert isinstance(decide(view(a, b, c, ends=ends)), Found)
 
 
 def test_two_seeds_that_lead_to_one_node_are_no_list_of_founders():

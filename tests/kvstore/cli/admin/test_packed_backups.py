@@ -126,6 +126,12 @@ def test_a_snapshot_of_etcd_is_taken_as_others_pack_it(form, tmp_path):
     assert founded(tmp_path / "file", tmp_path / "node", 0xAA).status()["keys"] == plain["keys"]
 
 
+@pytest.mark.parametrize("data", [SNAPSHOT, DATABASE], ids=["snapshot", "database"])
+def test_a_node_knows_a_file_of_etcd_by_its_revision_unless_it_is_packed(data, tmp_path):
+    assert read_source(str(saved(tmp_path, data)), None).end == ("etcd", inspected("-", data)["revision"])
+    assert read_source(str(saved(tmp_path, gzip.compress(data))), None).end is None
+
+
 def test_a_data_directory_of_etcd_is_taken_with_a_warning_unless_etcd_runs(tmp_path):
     (database := tmp_path / "etcd" / "member" / "snap" / "db").parent.mkdir(parents=True)
     database.write_bytes(DATABASE)

@@ -21,10 +21,11 @@ from kvstore.node.seeded.directory import SeededDirectory
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.seeded.successor_mark import refuse_marked
 from kvstore.node.seeded.waiting import Surroundings
-from kvstore.node.source_watch import Source
+from kvstore.node.source_watch import End, Source
 from kvstore.protocol.admin import join_address
 from kvstore.protocol.member_notes import Note, with_note
 from kvstore.seeds.hello import Hello, Plan, State
+from kvstore.seeds.sources import SourceEnd
 from raft import Configuration
 from raft.core.entries import EntryBatch, HardState, SnapshotMeta
 from raft.disk.data_directory import DataDirectory, read_founding
@@ -67,12 +68,12 @@ def copy(files: dict[Path, bytes], disk: SimulatedDisk) -> None:
 class Node:
     """Goes through its lives, and stops where it would serve."""
 
-    def __init__(self, disk: SimulatedDisk, successor: str = "", **more) -> None:
+    def __init__(self, disk: SimulatedDisk, successor: str = "", read=None, **more) -> None:
         self.point, self.settings, self.clock = MountPoint(disk), settings_with(**more), ManualClock()
         self.successor, self.restores, self.hellos = successor, [], []
         seeds = {seed: (seed,) for seed in self.settings.seeds}
         world = Surroundings(
-            lambda _: seeds, self._restore, Random(1), lambda: 0.0, lambda *_: self.successor
+            lambda _: seeds, self._restore, Random(1), lambda: 0.0, lambda *_: self.successor, read
         )
         self.loop = RunLoop(self.settings, self.point, world)
         self.begin()
@@ -218,6 +219,57 @@ def test_a_restored_state_is_used_only_for_the_founders_that_have_promised(is_em
     node.hellos = [other._replace(offered_id=9) if is_emptied else other.promising(plan)]
     assert (node.run(2) == ids[0]) != is_emptied
     assert bool(data_of(node.point.disk)) != is_emptied
+
+
+def answered(position: int) -> Future:
+    result = Future()
+    result.set_result(Source("backup", end=End("x", position)))
+    return result
+
+
+def promised_founder(read) -> Node:
+    """It is the first of two, and the source of the other one ends at 5."""
+    node = Node(SimulatedDisk(), read=read, restore_from="backup", founders=("n1", "n2"))
+    other = Hello("n2", OTHER, State.EMPTY, offered_id=6, restores=True, founders=("n1", "n2"))
+    node.hellos = [other._replace(called=OWN, answers=(OTHER,)), SourceEnd("n2", False, True, "x", (), 5, 5)]
+    node.run(6)
+    node.hellos[0] = node.hellos[0].promising(node.actor._home.pending.promise)
+    return node
+
+
+def finish_restore(node: Node) -> str:
+    result, files, (cluster_id, storage_id, _) = node.restores[-1]
+    ids = f"{cluster_id:016x}", "n1", f"{storage_id:016x}"
+    restore_directory(DATA, *ids, SnapshotMeta(1, 1, b"", 0, 0), [b"state"], files)
+    result.set_result(True)
+    return ids[0]
+
+
+def test_a_founder_restores_only_once_its_source_has_caught_up():
+    positions = [4]
+    node = promised_founder(lambda: answered(positions[-1]))
+    assert "older than that of n2" in node.run(30) and not node.restores
+    positions.append(5)
+    node.run(6)
+    assert finish_restore(node) == node.run(1)
+
+
+def test_a_restore_from_a_source_that_has_turned_out_to_be_behind_is_given_up():
+    readings = [answered(5)]
+    node = promised_founder(lambda: readings[-1])
+    readings.append(Future())
+    node.run(0.5)
+    finish_restore(node)
+    assert "it restores" in node.run(3)
+    readings[-1].set_result(answered(4).result())
+    assert "older than that of n2" in node.run(1) and not data_of(node.point.disk)
+
+
+def test_a_source_that_does_not_answer_delays_a_founding_and_then_only_warns(caplog):
+    node = promised_founder(Future)
+    assert "is read on n1" in node.run(5) and not node.restores
+    node.run(5)
+    assert finish_restore(node) == node.run(16) and "source_not_compared" in caplog.text
 
 
 def test_a_node_with_no_founding_only_joins():
