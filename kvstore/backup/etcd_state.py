@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import filterfalse
 from operator import itemgetter
 from pathlib import Path
 from typing import Final
@@ -26,14 +27,12 @@ from kvstore.backup.misfits import (
     too_many,
 )
 from kvstore.protocol.users import (
-    BAD_RIGHT,
     BCRYPT_HASH,
     ROLE,
     ROOT,
     Right,
     User,
     is_user_name,
-    right_error,
     user_item,
 )
 from kvstore.protocol_codes import (
@@ -114,6 +113,17 @@ def warnings_of(content: EtcdContent) -> Iterator[str]:
             f"the file has the storage version {content.storage_version!r} of etcd. "
             f"Whatever is new since {KNOWN_VERSIONS[-1]} is left out"
         )
+    for name, permissions in sorted(content.roles.items()):
+        for each in filterfalse(_gives_something, permissions):
+            yield (
+                f"the role {quoted(name)} loses its permission from {quoted(each.key)} to "
+                f"{quoted(each.range_end)}, which gives nothing in etcd either"
+            )
+    if negative := [lease.id for lease in content.leases if not 0 <= lease.id <= MAX_INTEGER]:
+        yield (
+            f"a negative id, as {lease_name(negative[0])} has, loses its highest bit in a restore. "
+            "An import refuses such a lease"
+        )
     known = {0, *(lease.id for lease in content.leases)}
     for record in content.records:
         if record[5] not in known:
@@ -179,14 +189,16 @@ def _accounts(content: EtcdContent) -> list[User]:
 
 
 def _rights(permissions: Iterable[Permission]) -> tuple[Right, ...]:
-    """Leaves out the permissions that cover no key, which older versions of etcd accept."""
     granted: dict[tuple[bytes, bytes], int] = {}
-    for kind, key, range_end in permissions:
-        if key or range_end:
-            place = key or b"\0", range_end
-            granted[place] = granted.get(place, 0) | _ALLOWS.get(kind, 0)
-    rights = (Right(allows, KEY_RANGE, *place) for place, allows in sorted(granted.items()))
-    return tuple(right for right in rights if right_error(right) != BAD_RIGHT)
+    for kind, key, range_end in filter(_gives_something, permissions):
+        granted[key, range_end] = granted.get((key, range_end), 0) | _ALLOWS[kind]
+    return tuple(Right(allows, KEY_RANGE, *place) for place, allows in sorted(granted.items()))
+
+
+def _gives_something(permission: Permission) -> bool:
+    """Older versions of etcd accept ranges that cover no key. Their empty key sorts behind all others."""
+    kind, key, range_end = permission
+    return kind in _ALLOWS and bool(key) and (range_end in (b"", b"\0") or key < range_end)
 
 
 def _user_misfits(content: EtcdContent, accounts: list[User]) -> Iterator[str]:

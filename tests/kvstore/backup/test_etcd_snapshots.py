@@ -137,9 +137,14 @@ def test_odd_users_get_no_more_than_they_had(file):
         (b"b", HASH, [], message(1)),
         (b"c", b"scrypt:2:8:1:AA==:AA=="),
     ]
-    users = load(file, snapshot(users=accounts, roles=[(b"r", rights)])).machine.users
+    loaded = load(file, snapshot(users=accounts, roles=[(b"r", rights)]))
+    assert (
+        len(loaded.warnings) == 4
+        and "the role 'r' loses its permission from 'z' to 'a'" in loaded.warnings[0]
+    )
+    users = loaded.machine.users
     role, *others = users.frozen()
-    assert role.rights == (Right(READS, KEY_RANGE, b"\0", b"\0"), Right(READS | WRITES, KEY_RANGE, b"k", b""))
+    assert role.rights == (Right(READS | WRITES, KEY_RANGE, b"k", b""),)
     assert [(user.includes, user.password) for user in others] == [(("role:r",), HASH), ((), b""), ((), b"")]
     assert not users.must_log_in
 
@@ -175,6 +180,11 @@ def test_what_newer_versions_add_is_passed_over_and_only_an_unknown_version_is_n
     for version, count in ((b"3.6.0", 0), (b"3.7.0", 0), (b"3.10.0", 1)):
         loaded = load(file, snapshot(keys, meta={b"storageVersion": version}, more={b"new": {b"a": b"b"}}))
         assert records(loaded.machine) == [(b"k", b"v", 2, 2, 1, 0)] and len(loaded.warnings) == count
+
+
+def test_a_lease_that_an_import_would_refuse_is_named(file):
+    [warning] = load(file, snapshot(leases=[(-5, 900), (6, 900)])).warnings
+    assert "the lease -5" in warning and "import refuses" in warning
 
 
 def test_the_alarm_corrupt_is_passed_on(file):
@@ -242,7 +252,8 @@ def test_inspect_counts_what_a_packed_snapshot_has():
     facts = json.loads(assent("snapshot", "inspect", GOLDEN / "3.4.snapshot.xz").stdout)
     revision, keys, leases = answered("3.4")
     expected = {"format": "etcd", "revision": revision, "keys": len(keys), "leases": len(leases)}
-    assert facts.items() >= (expected | {"users": 3, "roles": 4, "must_log_in": True, "warnings": []}).items()
+    assert facts.items() >= (expected | {"users": 3, "roles": 4, "must_log_in": True}).items()
+    assert [warning.partition(",")[0] for warning in facts["warnings"]] == ["a negative id"]
 
 
 def test_with_a_key_it_is_refused_like_each_plain_backup(tmp_path):
