@@ -131,7 +131,7 @@ class NameTaken(AssentError):
 
 
 class NotOurs(AssentError):
-    """The target of an export has data that the export has not written."""
+    """The target of an export or import has data that others have written."""
 
     __slots__ = ()
 

@@ -19,6 +19,8 @@ from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.etcd_users import Accounts, read_accounts
 from kvstore.cli.transfer.mirror import Mirror
 from kvstore.client import Client, Operation
+from kvstore.protocol.users import Right
+from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.etcd.__main__ import assent
 from tests.kvstore.client.fake_server import FakeCluster
 
@@ -70,12 +72,12 @@ def test_two_runs_bring_keys_in_their_order_and_leases_with_their_ids(both: Both
     lease = both.ours.grant_lease(600, id=2**63 - 1).id
     for key in (b"/lock/c", b"/lock/b", b"/lock/a"):
         both.ours.put(key, "", lease=lease)
-    for key in (b"\xff\xff", b"\0", b"no slash", b"/gone", b"/changed"):
+    for key in (b"\xff\xff", b"\0", b"etcd/alarm/none", b"/gone", b"/changed"):
         both.ours.put(key, key + b"\0\x80")
-    both.ours.put("etcd/alarm/0000000000000001/1", "")
+    both.ours.put("etcd/alarm/0000000000000001/NOSPACE", "")
     assert "equals" not in both.export("--prepare")
     assert not EtcdSide(both.etcd).leases() and len(both.in_etcd()) == 8
-    both.ours.delete("etcd/alarm/0000000000000001/1")
+    both.ours.delete("etcd/alarm/0000000000000001/NOSPACE")
     both.ours.delete("/gone")
     both.ours.put("/changed", "new")
     both.ours.delete("/lock/c")
@@ -178,6 +180,23 @@ def test_users_come_with_their_rights_and_can_be_given_passwords(both: Both) -> 
     web = Gateway(both.url, Access(user="web:new"), 30)
     root.ask("auth/user/changepw", name="web", password="new")  # which ends its token
     web.ask("kv/put", key=b"/app/a")
+
+
+def test_a_right_that_is_lowered_goes_also_where_etcd_lists_a_range_twice(both: Both) -> None:
+    both.ours.users.add("role:app", rights=[Right(READS, KEY_RANGE, b"/a", end) for end in (b"", b"/b")])
+    both.etcd.ask("auth/role/add", name="app")
+    for kind, end in (("READ", b""), ("READWRITE", b"/b"), ("READ", b"/b")):
+        both.etcd.ask("auth/role/grant", name="app", perm={"permType": kind, "key": b"/a", "range_end": end})
+    assert "the role app" in both.export(code=REFUSED)
+    both.export("--replace")
+    assert [each.get("permType") for each in both.etcd.ask("auth/role/get", role="app")["perm"]] == [None] * 2
+
+
+def test_an_etcd_without_logins_is_named_if_this_cluster_has_them(both: Both) -> None:
+    assert "lets everybody in" not in both.export()
+    both.ours.users.add("root", admin=True)
+    both.ours.users.require_login()
+    assert "etcd lets everybody in" in both.export()
 
 
 def test_the_limits_of_etcd_are_kept_or_named(tmp_path: Path) -> None:

@@ -159,6 +159,25 @@ def test_an_answer_that_is_not_of_the_gateway_is_explained(answer, said):
             Gateway(f"127.0.0.1:{listener.getsockname()[1]}", Access(), 5).ask("lease/leases")
 
 
+def test_a_connection_is_kept_until_the_other_side_ends_it():
+    def serve(requests):
+        with listener.accept()[0] as connection:
+            connection.settimeout(WAIT_SECONDS)
+            for _ in range(requests):
+                while (heard := connection.recv(65536)) and not heard.endswith(b"{}"):
+                    pass
+                connection.sendall(plain("200 OK", '{"header": {}}').encode())
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        listener.settimeout(WAIT_SECONDS)
+        gateway = Gateway(f"127.0.0.1:{listener.getsockname()[1]}", Access(), 5)
+        for requests in (3, 1):
+            served = pool.submit(serve, requests)
+            for _ in range(requests):
+                assert gateway.ask("lease/leases") == {"header": {}}
+            served.result()
+
+
 def test_a_password_in_the_address_is_refused_and_not_shown():
     with pytest.raises(EtcdFailed, match="--etcd-user") as refusal:
         etcd_gateway.connected(f"http://root:{PASSWORD}@127.0.0.1:1", Access(), 1)

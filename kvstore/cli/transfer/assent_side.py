@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
-from typing import Final
+from typing import Final, TypeVar
 
 from kvstore.cli import output
 from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.mirror import KeyLost, Put
+from kvstore.cli.transfer.mirror import KeyLost, Put, chunks
 from kvstore.client import AsyncClient, Client, KeyValue, Operation
 from kvstore.client.ops.leases import ownerless_grant_steps
 from kvstore.errors import BadRequest, Compacted, KeyNotFound, LeaseExists, LeaseNotFound
@@ -17,14 +18,19 @@ from kvstore.protocol_codes import MAX_KEEPALIVES
 
 ALL: Final = b"\x00", b"\x00"  # the range of all keys
 PAGE_KEYS: Final = 4000
+_ALARMS: Final = b"etcd/alarm/"  # where etcd proxies keep their alarms, which mean nothing to an etcd
+_ALARM: Final = re.compile(_ALARMS + rb"[0-9a-f]{16}/(NONE|NOSPACE|CORRUPT)")
 _OWNED: Final = (
     "the leader is older than 0.5, so the leases belong to your user, and other users cannot renew them. "
     "If they have to, revoke the leases, and import again with root.key"
 )
 
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
 
 class AssentSide:
-    """A `Side`. Owned by one command, which closes it. Keys that begin with `hidden` are not read."""
+    """A `Side`. Owned by one command, which closes it."""
 
     name = "Assent"
 
@@ -32,15 +38,16 @@ class AssentSide:
         self,
         client: Client,
         connect: Callable[[], AbstractAsyncContextManager[AsyncClient]],
-        hidden: tuple[bytes, ...] = (),
         *,
+        hides_alarms: bool = False,
         is_user: bool = False,
     ) -> None:
         """`is_user`: the client has a key, and not root's."""
         self._is_user = is_user
         self.client = client
         self._connect = connect
-        self._hidden = hidden
+        self._hides_alarms = hides_alarms
+        self.written: set[int] = set()  # the revisions of its puts
         self._runner = asyncio.Runner()
         self._stack = AsyncExitStack()
         self._writer: AsyncClient | None = None
@@ -53,8 +60,17 @@ class AssentSide:
     def revision(self) -> int:
         return self.client.range(*ALL, limit=1, keys_only=True).revision
 
+    def has_revision(self, revision: int) -> bool:
+        """Tells whether the history still reaches back to it."""
+        try:
+            self.client.range(*ALL, limit=1, keys_only=True, revision=revision)
+        except Compacted:
+            return False
+        return True
+
     def count(self) -> int:
-        hidden = sum(self.client.prefix(prefix, count_only=True).count for prefix in self._hidden)
+        alarms = self.client.prefix(_ALARMS, keys_only=True).items if self._hides_alarms else ()
+        hidden = sum(1 for item in alarms if _ALARM.fullmatch(item.key))
         return self.client.range(*ALL, count_only=True).count - hidden
 
     def has_put_after(self, revision: int, start: bytes, end: bytes) -> bool:
@@ -67,7 +83,7 @@ class AssentSide:
         while start:
             page = self.client.range(start, ALL[1], limit=PAGE_KEYS)
             for item in page.items:
-                if not item.key.startswith(self._hidden):
+                if not (self._hides_alarms and _ALARM.fullmatch(item.key)):
                     yield Row(item.key, item.value, item.lease, item.create_revision, item.mod_revision)
             start = page.items[-1].key + b"\x00" if page.more else b""
 
@@ -78,45 +94,53 @@ class AssentSide:
     def leases(self) -> set[int]:
         return set(self.client.leases().ids)
 
-    def lease_ttl(self, lease: int) -> int:
-        return self.client.lease_info(lease).ttl_seconds or 0
+    def lease_ttls(self, leases: Collection[int]) -> dict[int, int]:
+        found = zip(leases, self._for_each(AsyncClient.lease_info, leases), strict=True)
+        return {lease: info.ttl_seconds for lease, info in found if info.ttl_seconds}
+
+    def _for_each(
+        self, call: Callable[[AsyncClient, Item], Awaitable[Result]], items: Iterable[Item]
+    ) -> list[Result]:
+        """Sends many calls together, in their order. Raises only when all that were sent have ended."""
+
+        async def send(some: list[Item]) -> list[Result | BaseException]:
+            writer = self._writer = self._writer or await self._stack.enter_async_context(self._connect())
+            return await asyncio.gather(*(call(writer, item) for item in some), return_exceptions=True)
+
+        results = []
+        for some in chunks(items):
+            for outcome in self._runner.run(send(some)):
+                if isinstance(outcome, BaseException):
+                    raise outcome
+                results.append(outcome)
+        return results
 
     def write(self, revisions: Sequence[Sequence[Put]]) -> None:
-        try:
-            self._runner.run(self._write(revisions))
-        except (KeyNotFound, LeaseNotFound):
-            raise KeyLost from None
-
-    async def _write(self, revisions: Sequence[Sequence[Put]]) -> None:
         """A node applies the writes of a connection in order, unless it refuses one that the client then
         repeats. The next comparison finds such a key, and from then on each write waits for the last."""
-        writer = self._writer = self._writer or await self._stack.enter_async_context(self._connect())
-        if not self._keeps_order:
-            for puts in revisions:
-                await _commit(writer, puts)
-            return
-        made = await asyncio.gather(*(_commit(writer, puts) for puts in revisions), return_exceptions=True)
-        numbers = []
-        for outcome in made:
-            if isinstance(outcome, BaseException):
-                raise outcome
-            numbers.append(outcome)
-        self._keeps_order = numbers == sorted(numbers)
+        for together in [revisions] if self._keeps_order else [[puts] for puts in revisions]:
+            try:
+                numbers = self._for_each(_commit, together)
+            except (KeyNotFound, LeaseNotFound):
+                raise KeyLost from None
+            self.written.update(numbers)
+            self._keeps_order &= numbers == sorted(numbers)
 
     def delete(self, keys: Sequence[bytes]) -> None:
         self.client.txn().then(*map(Operation.delete, keys)).commit()
 
-    def grant(self, lease: int, ttl_seconds: int) -> None:
-        """The lease belongs to no user, as in etcd, so that etcd's users can go on with it."""
+    def grant(self, ttls: Mapping[int, int]) -> None:
+        """The leases belong to no user, as in etcd, so that etcd's users can go on with them."""
         if self._is_user:
             try:
-                with suppress(LeaseExists):  # by an earlier attempt of this call
-                    self.client.lowlevel.run(ownerless_grant_steps(ttl_seconds, lease))
+                for lease, ttl_seconds in ttls.items():  # a node takes such a grant only alone
+                    with suppress(LeaseExists):  # by an earlier attempt of this call
+                        self.client.lowlevel.run(ownerless_grant_steps(ttl_seconds, lease))
                 return
             except BadRequest:
                 self._is_user = False
                 output.say(_OWNED)
-        self.client.grant_lease(ttl_seconds, id=lease)
+        self._for_each(lambda client, lease: client.grant_lease(ttls[lease], id=lease), ttls)
 
     def renew(self, leases: Sequence[int]) -> bool:
         """A leader gathers renewals for a tenth of a second, which is too long to wait for each."""

@@ -48,7 +48,6 @@ _OF_FILES = (
     "if_absent",
     "dry_run",
     "message",
-    "yes",
 )
 _WITH_ETCD = "does not go with {}, which takes all keys as they are"
 MAX_READINGS = 5  # attempts of an export whose revision is compacted while it reads
@@ -186,14 +185,15 @@ def import_file(
 
     With --from-etcd, keys keep their order of creation, and revisions continue above those of etcd. Run
     it with --prepare while etcd serves, and with --replace when its clients have stopped. That run ends with
-    the exit code 0 only if it has found both stores equal.
+    the exit code 0 only if it has found both stores equal. The first run discards this cluster's history.
+    Without --replace, the import overwrites no key that others have written here since the last one.
     """
     invocation: Invocation = ctx.obj
     if from_etcd is not None:
         _refuse(ctx, _WITH_ETCD.format("--from-etcd"), *_OF_FILES, *of_format)
         from kvstore.cli.transfer.from_etcd import import_etcd
 
-        import_etcd(invocation, _gateway(ctx, from_etcd), replace=replace, prepare=prepare)
+        import_etcd(invocation, _gateway(ctx, from_etcd), replace=replace, prepare=prepare, yes=yes)
         return
     _refuse(ctx, "needs --from-etcd", "prepare")
     if file is None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import sqlite3
 from collections.abc import Iterable, Iterator
-from itertools import groupby, islice
+from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -25,7 +25,8 @@ _TABLES: Final = f"""
     CREATE INDEX leased ON source (lease) WHERE lease != 0;
     CREATE TABLE leases (lease INTEGER PRIMARY KEY);
     CREATE TABLE once_leased (key BLOB PRIMARY KEY) WITHOUT ROWID;
-    CREATE TABLE wanted (key BLOB, size INT, turn INT, is_misplaced INT);
+    CREATE TABLE spared (key BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE wanted (key BLOB, size INT, turn INT, is_misplaced INT, lease INT);
 """
 _IS_EXTRA: Final = "key NOT IN (SELECT key FROM source)"
 _FINAL: Final = f"SELECT key, size FROM source UNION ALL SELECT key, size FROM target WHERE ? AND {_IS_EXTRA}"
@@ -45,6 +46,7 @@ class Wanted(NamedTuple):
     key: bytes
     size_bytes: int
     turn: int
+    lease: int  # in the source
 
 
 class Comparison:
@@ -125,14 +127,31 @@ class Comparison:
         """Yields the keys of the source that `keep_leases` has forgotten."""
         return self._keys(f"SELECT key FROM once_leased WHERE {_IS_EXTRA}")
 
-    def bounds(self, step: int) -> Iterator[bytes]:
-        """Yields keys of the source in their order, with `step` keys from each to the next."""
-        return islice(self._keys("SELECT key FROM source ORDER BY key"), step, None, step)
+    def bounds(self, most_keys: int, most_bytes: int) -> Iterator[bytes]:
+        """Yields keys of the source in their order, with at most so much from each to the next."""
+        count = total_bytes = 0
+        for key, size_bytes in self._database.execute("SELECT key, size FROM source ORDER BY key"):
+            if count and (count == most_keys or total_bytes + size_bytes > most_bytes):
+                yield key
+                count = total_bytes = 0
+            count, total_bytes = count + 1, total_bytes + size_bytes
 
-    def own_count(self) -> int:
-        """Returns how many keys only the target has, apart from those whose lease has ended in the source."""
-        query = f"SELECT count(*) FROM target WHERE {_IS_EXTRA} AND key NOT IN once_leased"
-        return int(self._database.execute(query).fetchone()[0])
+    def own_keys(self) -> Iterator[tuple[bytes, int]]:
+        """Yields the keys that only the target has, with their leases."""
+        return self._database.execute(f"SELECT key, lease FROM target WHERE {_IS_EXTRA}")
+
+    def differing_keys(self) -> Iterator[tuple[bytes, int]]:
+        """Yields the keys that have another value or lease in the target, with the revision of the put."""
+        return self._database.execute(
+            "SELECT key, target.modified FROM source JOIN target USING (key) "
+            "WHERE source.digest != target.digest OR source.lease != target.lease"
+        )
+
+    def leave_out(self, keys: Iterable[bytes]) -> None:
+        """Goes on as if neither side had these keys."""
+        self._fill("spared", 1, zip(keys))
+        for table in ("source", "target"):
+            self._database.execute(f"DELETE FROM {table} WHERE key IN spared")
 
     def written_keys(self, after_revision: int) -> Iterator[bytes]:
         """Yields the keys that were put in the target after this revision of it."""
@@ -152,64 +171,67 @@ class Comparison:
 
     def plan(self) -> None:
         """Decides which keys to write."""
-        self._fill("wanted", 4, self._planned())
+        self._fill("wanted", 5, self._planned())
 
-    def _planned(self) -> Iterator[tuple[bytes, int, int, bool]]:
+    def _planned(self) -> Iterator[tuple[bytes, int, int, bool, int]]:
         """A store creates a key only behind all others. So from the first key that is missing or out of
         order, all younger keys have to be created anew."""
         rows = self._database.execute(
-            "SELECT source.created, key, source.size, target.created, source.digest = target.digest "
-            "FROM source LEFT JOIN target USING (key) ORDER BY source.created, key"
+            "SELECT source.created, key, source.size, target.created, source.digest = target.digest, "
+            "source.lease FROM source LEFT JOIN target USING (key) ORDER BY source.created, key"
         )
         newest, is_in_order = 0, True  # of the target's keys that belong to earlier turns
         for turn, together in groupby(rows, itemgetter(0)):
             floor, may_stay = newest, is_in_order
-            for _, key, size_bytes, created, is_same in together:
+            for _, key, size_bytes, created, is_same, lease in together:
                 if may_stay and created is not None and created > floor:
                     newest = max(newest, created)
                     if not is_same:
-                        yield key, size_bytes, 0, False
+                        yield key, size_bytes, 0, False, lease
                 else:
                     is_in_order = False
-                    yield key, size_bytes, turn, created is not None
+                    yield key, size_bytes, turn, created is not None, lease
 
     def extra_keys(self) -> Iterator[bytes]:
         """Yields the keys that only the target has."""
         yield from self._keys(f"SELECT key FROM target WHERE {_IS_EXTRA}")
         self._database.execute(f"DELETE FROM target WHERE {_IS_EXTRA}")
 
-    def ended_keys(self) -> Iterator[bytes]:
-        """Yields the keys that had a lease during this run, and that only the target has now."""
-        return self._keys(f"SELECT key FROM once_leased JOIN target USING (key) WHERE {_IS_EXTRA}")
+    def forget_leased(self, leases: Iterable[int]) -> int:
+        """Forgets the keys that only the target has, with one of these leases. Returns their number."""
+        self._fill("leases", 1, zip(leases))
+        return self._database.execute(f"DELETE FROM target WHERE lease IN leases AND {_IS_EXTRA}").rowcount
 
     def misplaced_keys(self) -> Iterator[bytes]:
         """Yields the keys of the plan that have to be deleted before they are written."""
         return self._keys("SELECT key FROM wanted WHERE is_misplaced")
 
     def wanted(self) -> Iterator[Wanted]:
-        """Yields the keys of the plan, in the order in which they have to be written, without leases."""
-        yield from map(
-            Wanted._make, self._database.execute("SELECT key, size, turn FROM wanted ORDER BY turn")
-        )
-        self._database.execute(
-            "INSERT OR REPLACE INTO target SELECT key, digest, source.size, 0, 0, 0 FROM wanted JOIN source "
-            "USING (key)"
+        """Yields the keys of the plan, in the order in which they have to be written."""
+        query = "SELECT key, size, turn, lease FROM wanted ORDER BY turn"
+        return map(Wanted._make, self._database.execute(query))
+
+    def note_written(self, leases: Iterable[tuple[bytes, int]]) -> None:
+        """Takes keys of the source that were put in the target, each with the lease that it got there."""
+        self._database.executemany(
+            "INSERT OR REPLACE INTO target SELECT key, digest, size, ?, 0, 0 FROM source WHERE key = ?",
+            ((lease, key) for key, lease in leases),
         )
 
-    def detach(self, unfit: Iterable[int]) -> Iterator[tuple[bytes, int]]:
-        """Yields the keys whose lease in the target is wrong or one of `unfit`, with their sizes."""
+    def detach(self, unfit: Iterable[int]) -> Iterator[tuple[bytes, int, int]]:
+        """Yields the keys whose lease in the target is needless or `unfit`, with size and right lease."""
         self._fill("leases", 1, zip(unfit))
         query = (
             "FROM target JOIN source USING (key) "
-            "WHERE target.lease != 0 AND (target.lease != source.lease OR target.lease IN leases)"
+            "WHERE target.lease != 0 AND (source.lease = 0 OR target.lease IN leases)"
         )
-        yield from self._database.execute(f"SELECT key, source.size {query}")
+        yield from self._database.execute(f"SELECT key, source.size, source.lease {query}")
         self._database.execute(f"UPDATE target SET lease = 0 WHERE key IN (SELECT key {query})")
 
-    def keys_of_lease(self, lease: int) -> Iterator[tuple[bytes, int]]:
-        """Yields the keys that have this lease in the source and not yet in the target, with their sizes."""
+    def keys_of_leases(self, leases: Iterable[int]) -> Iterator[tuple[bytes, int, int]]:
+        """Yields the keys that have these leases in the source and not yet in the target, like detach()."""
+        self._fill("leases", 1, zip(leases))
         return self._database.execute(
-            "SELECT key, source.size FROM source JOIN target USING (key) "
-            "WHERE source.lease = ? AND source.lease != 0 AND target.lease = 0",
-            (lease,),
+            "SELECT key, source.size, source.lease FROM source JOIN target USING (key) "
+            "WHERE source.lease IN leases AND source.lease != 0 AND target.lease != source.lease"
         )

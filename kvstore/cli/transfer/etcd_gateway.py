@@ -9,12 +9,14 @@ import base64
 import http.client
 import json
 import re
+import selectors
 import ssl
-import urllib.error
-import urllib.request
-from contextlib import suppress
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from textwrap import shorten
 from typing import Any, Final
+from urllib.parse import unquote, urlsplit
 
 from kvstore.cli.transfer.etcd_access import Access, asked_password, tunnel_for
 from kvstore.errors import AssentError
@@ -23,6 +25,7 @@ MIN_SECONDS: Final = 30.0  # for an answer of etcd, which may be a page of large
 _MAX_SECONDS: Final = 86_400.0
 _MAX_ERROR_BYTES: Final = 65_536
 _MAX_METRICS_BYTES: Final = 16 << 20
+_HEADERS: Final = {"Content-Type": "application/json"}
 _HAS_USERS: Final = "it has users. Give one that has the role root: --etcd-user NAME:PASSWORD"
 # A token expires, a signed one also ends with any change of users, and logins may be switched on during a
 # run. etcd then carries out nothing.
@@ -62,7 +65,7 @@ def connected(endpoints: str, access: Access, timeout_seconds: float) -> Gateway
 
 
 class Gateway:
-    """A client of one etcd. Owned by one command."""
+    """A client of one etcd. Owned by one command, whose threads may ask at the same time."""
 
     def __init__(self, endpoint: str, access: Access, timeout_seconds: float) -> None:
         self.url = endpoint.rstrip("/")
@@ -76,19 +79,21 @@ class Gateway:
         self.cluster_id = 0  # likewise
         self.user, self._password = access.login()
         self._timeout_seconds = min(max(timeout_seconds, access.timeout_seconds, MIN_SECONDS), _MAX_SECONDS)
-        self._headers = {"Content-Type": "application/json"}
+        self._headers = _HEADERS  # replaced, never changed
         self._way = self.url  # for messages
-        # Python's own opener would hand passwords and values to a web proxy, and follow redirects.
-        self._opener = urllib.request.OpenerDirector()
-        self._opener.add_handler(urllib.request.HTTPHandler())
-        if parts[1] == "https":
-            self._opener.add_handler(urllib.request.HTTPSHandler(context=_tls_context(access)))
-            # A proxy can read nothing in a tunnel whose other end is verified.
-            if access.verifies and (proxy := tunnel_for(parts[2].strip("[]"))):
-                self._opener.add_handler(urllib.request.ProxyHandler({"https": proxy}))
-                self._way += f", through the web proxy {proxy.rpartition('@')[2]} of https_proxy,"
+        self._tls = _tls_context(access) if parts[1] == "https" else None
+        # A web proxy must see no password or value. It can read nothing in a tunnel whose end is verified.
+        self._proxy = tunnel_for(parts[2].strip("[]")) if self._tls and access.verifies else None
+        if self._proxy:
+            self._way += f", through the web proxy {self._proxy.rpartition('@')[2]} of https_proxy,"
+        self._idle: list[http.client.HTTPConnection] = []  # at most one for each thread that has asked
+        weakref.finalize(self, _close_all, self._idle)
         if self.user:
             self._log_in()
+
+    @property
+    def is_logged_in(self) -> bool:
+        return "Authorization" in self._headers
 
     def ask(self, method: str, /, **fields: object) -> dict[str, Any]:
         """Calls a method such as "kv/range". Bytes may be anywhere in `fields`. Raises EtcdFailed."""
@@ -103,7 +108,7 @@ class Gateway:
     def metric(self, name: str) -> float:
         """Returns 0 if etcd does not show it at this address."""
         with suppress(OSError, ValueError, http.client.HTTPException):
-            with self._opener.open(f"{self.url}/metrics", timeout=self._timeout_seconds) as response:
+            with self._response("/metrics") as response:
                 text = response.read(_MAX_METRICS_BYTES).decode()
             if found := re.search(rf"^{name} ([0-9.e+]+)$", text, re.MULTILINE):
                 return float(found[1])
@@ -111,11 +116,11 @@ class Gateway:
 
     def _log_in(self) -> None:
         """Goes on without a token while etcd's logins are off, as etcdctl does."""
-        self._headers.pop("Authorization", None)
         try:
             answer = self._ask("auth/authenticate", {"name": self.user, "password": self._password or ""})
         except EtcdFailed as error:
             if "authentication is not enabled" in str(error):
+                self._headers = _HEADERS
                 return
             if self._password is not None or "authentication failed" not in str(error):
                 raise
@@ -127,19 +132,18 @@ class Gateway:
                 ) from None
             self._log_in()
         else:
-            self._headers["Authorization"] = answer["token"]
+            self._headers = {**_HEADERS, "Authorization": answer["token"]}
 
     def _ask(self, method: str, fields: dict[str, object]) -> dict[str, Any]:
         body = json.dumps(fields, default=lambda data: base64.b64encode(data).decode()).encode()
         try:
-            request = urllib.request.Request(f"{self.url}/v3/{method}", body, self._headers)
-            with self._opener.open(request, timeout=self._timeout_seconds) as response:
+            headers = _HEADERS if method == "auth/authenticate" else self._headers
+            with self._response(f"/v3/{method}", body, headers) as response:
                 if response.status != http.HTTPStatus.OK:
                     raise EtcdFailed(f"{self.url} refused: {_reason(response)}")
                 answer = json.load(response)
         except (OSError, ValueError, http.client.HTTPException) as error:
-            cause = error.reason if isinstance(error, urllib.error.URLError) else error
-            raise NoAnswer(f"{self._way} gave no answer: {self._explained(cause)}") from None
+            raise NoAnswer(f"{self._way} gave no answer: {self._explained(error)}") from None
         if isinstance(answer, dict) and method == "lease/keepalive":  # a stream, of one answer here
             if "error" in answer:
                 raise EtcdFailed(f"{self.url} refused: {answer['error']}")
@@ -149,6 +153,41 @@ class Gateway:
         self.revision = int(answer["header"].get("revision", self.revision))
         self.cluster_id = int(answer["header"].get("cluster_id", self.cluster_id))
         return answer
+
+    @contextmanager
+    def _response(
+        self, path: str, body: bytes | None = None, headers: dict[str, str] | None = None
+    ) -> Iterator[http.client.HTTPResponse]:
+        """Keeps the connection for the next request, if the response was read to its end."""
+        connection = self._connection()
+        try:
+            connection.request("POST" if body else "GET", urlsplit(self.url).path + path, body, headers or {})
+            with connection.getresponse() as response:
+                yield response
+                is_read = response.isclosed()
+        except BaseException:
+            connection.close()
+            raise
+        if is_read and connection.sock:
+            self._idle.append(connection)
+        else:
+            connection.close()
+
+    def _connection(self) -> http.client.HTTPConnection:
+        with suppress(IndexError):
+            while _has_ended(connection := self._idle.pop()):
+                connection.close()
+            return connection
+        address, seconds = urlsplit(self.url).netloc, self._timeout_seconds
+        if not self._tls:
+            return http.client.HTTPConnection(address, timeout=seconds)
+        if not self._proxy:
+            return http.client.HTTPSConnection(address, timeout=seconds, context=self._tls)
+        login, _, proxy = urlsplit("//" + self._proxy.split("://", 1)[-1]).netloc.rpartition("@")
+        connection = http.client.HTTPSConnection(proxy, timeout=seconds, context=self._tls)
+        secret = base64.b64encode(unquote(login).encode()).decode()
+        connection.set_tunnel(address, headers={"Proxy-Authorization": f"Basic {secret}"} if login else {})
+        return connection
 
     def _explained(self, cause: object) -> str:
         if isinstance(cause, ssl.SSLCertVerificationError):
@@ -163,6 +202,18 @@ class Gateway:
             f"it ended the connection. {scheme}If etcd runs with --listen-client-http-urls, give that "
             "address: the other one takes only gRPC"
         )
+
+
+def _has_ended(idle: http.client.HTTPConnection) -> bool:
+    """etcd or a load balancer may hang up between two requests. Nothing else arrives then."""
+    with selectors.PollSelector() as selector:
+        selector.register(idle.sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+def _close_all(connections: list[http.client.HTTPConnection]) -> None:
+    for connection in connections:
+        connection.close()
 
 
 def _tls_context(access: Access) -> ssl.SSLContext:

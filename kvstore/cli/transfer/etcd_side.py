@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final, TypeVar
 
 from kvstore.cli.transfer.comparison import Row
 from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway, bytes_of
 from kvstore.cli.transfer.mirror import BATCH_KEYS, KeyLost, Put, shown
 
 PAGE_BYTES: Final = 4 << 20  # the target size of a page
-MAX_ROWS: Final = 4000  # of a page
-FIRST_ROWS: Final = 50  # of the first page, when the size of values is not known yet
+# Of a page. etcd bounds a page only by its keys, and loads their values even if it is to send none. Any of
+# them may have 1.5 MiB, whatever the page before had.
+MAX_ROWS: Final = 32
+WIDE_RANGE_KEYS: Final = 2000  # etcd counts all keys of the range for each page, so a wider one is narrowed
+_THREADS: Final = 8  # for leases, of which etcd takes only one in a call
 _TOO_LARGE: Final = "--max-request-bytes"  # which the remedy names
+
+Result = TypeVar("Result")
 
 
 class EtcdSide:
@@ -50,14 +56,20 @@ class EtcdSide:
         return int(status.get("dbSizeInUse", 0)), quota_bytes
 
     def rows(self) -> Iterator[Row]:
-        start, limit = b"\x00", FIRST_ROWS
+        """Each page asks only for the keys that share their first `depth` bytes with its start."""
+        start, limit, depth = b"\x00", MAX_ROWS, 0
         while start:
-            answer = self.gateway.ask("kv/range", key=start, range_end=b"\x00", limit=limit)
+            end = _behind(start[:depth])
+            answer = self.gateway.ask("kv/range", key=start, range_end=end or b"\x00", limit=limit)
             rows = [_row(found) for found in answer.get("kvs", ())]
             yield from rows
-            start = rows[-1].key + b"\x00" if answer.get("more") else b""
-            size_bytes = sum(len(row.key) + len(row.value) for row in rows)
-            limit = max(1, min(MAX_ROWS, limit * PAGE_BYTES // max(1, size_bytes)))
+            if answer.get("more"):
+                start = rows[-1].key + b"\x00"
+                depth += int(answer.get("count", 0)) > WIDE_RANGE_KEYS
+                size_bytes = sum(len(row.key) + len(row.value) for row in rows)
+                limit = max(1, min(MAX_ROWS, limit * PAGE_BYTES // size_bytes))
+            else:
+                start, depth = end, len(end) - 1
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         answers = self._commit([{"request_range": {"key": key}} for key in keys])
@@ -66,6 +78,10 @@ class EtcdSide:
 
     def leases(self) -> set[int]:
         return {int(lease["ID"]) for lease in self.gateway.ask("lease/leases").get("leases", ())}
+
+    def lease_ttls(self, leases: Collection[int]) -> dict[int, int]:
+        ttls = zip(leases, _for_each(self.lease_ttl, leases), strict=True)
+        return {lease: ttl_seconds for lease, ttl_seconds in ttls if ttl_seconds}
 
     def lease_ttl(self, lease: int) -> int:
         answer = self.gateway.ask("lease/timetolive", ID=str(lease))
@@ -105,12 +121,14 @@ class EtcdSide:
                 operations = operations[len(some) :]
         return answers
 
-    def grant(self, lease: int, ttl_seconds: int) -> None:
-        self.gateway.ask("lease/grant", ID=str(lease), TTL=ttl_seconds)
+    def grant(self, ttls: Mapping[int, int]) -> None:
+        _for_each(lambda lease: self.gateway.ask("lease/grant", ID=str(lease), TTL=ttls[lease]), ttls)
 
     def renew(self, leases: Sequence[int]) -> bool:
         return all(
-            int(self.gateway.ask("lease/keepalive", ID=str(each)).get("TTL", 0)) > 0 for each in leases
+            _for_each(
+                lambda each: int(self.gateway.ask("lease/keepalive", ID=str(each)).get("TTL", 0)) > 0, leases
+            )
         )
 
     def revoke(self, lease: int) -> None:
@@ -125,6 +143,37 @@ class EtcdSide:
         except EtcdFailed as error:
             if harmless not in str(error):
                 raise
+
+
+def _for_each(call: Callable[[int], Result], leases: Collection[int]) -> list[Result]:
+    """Makes several calls at a time. After a failure or an interruption, no further call begins."""
+    results: dict[int, Result] = {}
+    waiting = list(leases)
+
+    def work() -> None:
+        try:
+            while True:
+                try:
+                    lease = waiting.pop()
+                except IndexError:
+                    return
+                results[lease] = call(lease)
+        finally:
+            waiting.clear()
+
+    with ThreadPoolExecutor(_THREADS) as pool:
+        try:
+            for worker in [pool.submit(work) for _ in range(min(_THREADS, len(leases)))]:
+                worker.result()
+        finally:
+            waiting.clear()
+    return [results[lease] for lease in leases]
+
+
+def _behind(prefix: bytes) -> bytes:
+    """Returns the first key behind all that have this prefix, or nothing if there is none."""
+    prefix = prefix.rstrip(b"\xff")
+    return prefix and prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 def _row(found: dict[str, Any]) -> Row:

@@ -17,6 +17,7 @@ from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 
 ROOT: Final = "root"  # in etcd, the role that may do everything, and the user that must have it
 MARK: Final = "assent-export:"  # begins the name of the role by which an export knows its own etcd
+IMPORT_MARK: Final = "assent-import:"  # begins the roles by which an import knows its own writes
 _ROLE: Final = "role:"  # begins the name of a user that is a role
 _OWN: Final = "user:"
 _TYPES: Final = {READS: "READ", WRITES: "WRITE", READS | WRITES: "READWRITE"}
@@ -38,11 +39,11 @@ def accounts_of(users: Sequence[User]) -> Accounts:
     accounts = Accounts({}, {})
     for user in users:
         if user.name.startswith(_ROLE):
-            name = user.name.removeprefix(_ROLE)
-            if name != ROOT and not name.startswith(MARK):
+            if _is_plain(name := user.name.removeprefix(_ROLE)):
                 accounts.roles[name] = _permissions(_rights([user.name], by_name))
             continue
-        held = {name for name in user.includes if name.startswith(_ROLE)}
+        # Here, a role named root has only the rights that it was given. They become the user's own.
+        held = {name for name in user.includes if name.startswith(_ROLE) and _is_plain(name[len(_ROLE) :])}
         roles = {name.removeprefix(_ROLE) for name in held}
         if own := _permissions([*user.rights, *_rights(set(user.includes) - held, by_name)]):
             name = _OWN + user.name
@@ -54,6 +55,10 @@ def accounts_of(users: Sequence[User]) -> Accounts:
             roles.add(ROOT)
         accounts.users[user.name] = roles
     return accounts
+
+
+def _is_plain(role: str) -> bool:
+    return role != ROOT and not role.startswith((MARK, IMPORT_MARK))
 
 
 def _rights(names: Sequence[str] | set[str], by_name: dict[str, User]) -> list[Right]:
@@ -76,7 +81,7 @@ def _permissions(rights: list[Right]) -> Permissions:
 
 def _spans(right: Right) -> Iterator[tuple[bytes, bytes]]:
     if right.scope == KEY_RANGE:
-        yield right.key or b"\x00", right.range_end
+        yield right.key, right.range_end
     elif right.scope == TREE:
         if right.key:
             yield right.key, b""
@@ -88,11 +93,15 @@ def read_accounts(etcd: Gateway) -> Accounts:
     for name in etcd.ask("auth/user/list").get("users", ()):
         accounts.users[name] = set(etcd.ask("auth/user/get", name=name).get("roles", ()))
     for name in etcd.ask("auth/role/list").get("roles", ()):
-        if name != ROOT and not name.startswith(MARK):
-            accounts.roles[name] = {
-                (bytes_of(found, "key"), bytes_of(found, "range_end")): found.get("permType", "READ")
-                for found in etcd.ask("auth/role/get", role=name).get("perm", ())
-            }
+        if _is_plain(name):
+            has = accounts.roles[name] = {}
+            for found in etcd.ask("auth/role/get", role=name).get("perm", ()):
+                span, kind = (
+                    (bytes_of(found, "key"), bytes_of(found, "range_end")),
+                    found.get("permType", "READ"),
+                )
+                # etcd may list a range several times, and then allows what any of them allows.
+                has[span] = kind if has.get(span, kind) == kind else "READWRITE"
     return accounts
 
 
@@ -126,7 +135,8 @@ def copy_accounts(etcd: Gateway, wanted: Accounts, present: Accounts) -> None:
             if name not in present.roles:
                 etcd.ask("auth/role/add", name=name)
             has = present.roles.get(name, {})
-            for key, end in has.keys() - permissions.keys():
+            # A grant may add a second permission for a range, and leave the old one in force.
+            for (key, end), _ in has.items() - permissions.items():
                 etcd.ask("auth/role/revoke", role=name, key=key, range_end=end)
             for (key, end), kind in permissions.items() - has.items():
                 etcd.ask("auth/role/grant", name=name, perm={"permType": kind, "key": key, "range_end": end})

@@ -6,21 +6,27 @@ while it serves, and once more, quickly, when its clients have stopped.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final
 
+import click
+
 from kvstore.cli import output
-from kvstore.cli.exit_codes import NotEqual
+from kvstore.cli.asking import agrees, has_terminal
+from kvstore.cli.exit_codes import GENERAL, NotEqual
 from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.mirror import Mirror, oldest_kept
-from kvstore.cli.transfer.room import check_assent
-from kvstore.errors import AssentError, TooLarge
+from kvstore.cli.transfer.mirror import Mirror, is_parking, oldest_kept, warn_of_ended
+from kvstore.cli.transfer.own_writes import OwnWrites, some_keys
+from kvstore.cli.transfer.room import check_assent, check_other
+from kvstore.errors import AssentError, PermissionDenied, TooLarge
 from kvstore.key_files import ROOT
+from kvstore.protocol_codes import MAX_RAISED_KEYS
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
@@ -43,18 +49,35 @@ class TakenOver:
     equal: bool  # whether this cluster was found to have all that etcd has now
     why_not_equal: str  # empty after a preparation, which proves nothing
     kept: int  # keys that only this cluster has
+    ended_leases: int  # in etcd, during the run
+    warnings: list[str]
 
 
-def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prepare: bool) -> None:
+def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prepare: bool, yes: bool) -> None:
     """Carries out `assent import --from-etcd`."""
-    etcd = EtcdSide(gateway)
+    etcd, progress = EtcdSide(gateway), Progress("reading etcd")
     is_user = invocation.keys is not None and invocation.keys.name != ROOT
+
+    def announce(losses: list[str], is_final: bool) -> None:
+        showing.close()
+        for loss in losses:
+            output.warn(loss)
+        if is_final and not yes and has_terminal() and not agrees("Go on?"):
+            raise click.exceptions.Exit(GENERAL)
+        showing.enter_context(progress)
+
     with (
         invocation.client() as client,
         closing(AssentSide(client, invocation.async_client, is_user=is_user)) as ours,
-        Progress("reading etcd") as progress,
+        ExitStack() as showing,
     ):
-        done = take_over(etcd, ours, progress.tell, replace=replace, prepare=prepare)
+        showing.enter_context(progress)
+        done = take_over(etcd, ours, progress.tell, announce, replace=replace, prepare=prepare)
+        with suppress(PermissionDenied):
+            if gateway.is_logged_in and invocation.keys is None and not client.users.list().must_log_in:
+                done.warnings.append(
+                    "etcd checks rights, but this cluster lets everybody in: users do not travel"
+                )
     if invocation.write_out == "json":
         output.write_json(asdict(done))
     else:
@@ -63,35 +86,96 @@ def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
             f"took over {keys} and {output.counted(done.leases, 'lease')}: {changed} changed here, where the "
             f"revision is {done.revision} now, above etcd's {done.etcd_revision}".encode()
         )
+    warn_of_ended(done.ended_leases, etcd.name)
+    for warning in done.warnings:
+        output.warn(warning)
     if prepare:
         output.say("now stop etcd's clients, and import again with --replace in place of --prepare")
     elif not done.equal:
         raise NotEqual(f"{done.why_not_equal}: stop the writers, and import again")
-    elif done.kept:
-        output.say(
-            f"kept {output.counted(done.kept, 'key')} that etcd does not have: --replace deletes such keys"
-        )
 
 
 def take_over(
-    etcd: EtcdSide, ours: AssentSide, tell: Callable[[str], None], *, replace: bool, prepare: bool = False
+    etcd: EtcdSide,
+    ours: AssentSide,
+    tell: Callable[[str], None],
+    announce: Callable[[list[str], bool], None],
+    *,
+    replace: bool,
+    prepare: bool = False,
 ) -> TakenOver:
-    """Copies all keys, and without `prepare` all leases. `replace` deletes the keys that etcd lacks."""
-    with closing(Mirror(etcd, ours, tell, deletes=replace)) as mirror:
+    """Copies all keys, and without `prepare` all leases. `replace` deletes the keys that etcd lacks.
+
+    Before any change, `announce` learns what will be lost, and whether history is among it. Without
+    `replace`, the last run raises NotOurs in place of undoing what others have written.
+    """
+    with closing(Mirror(etcd, ours, tell, deletes=replace, parks=True)) as mirror:
+        found, began, present = mirror.found, time.monotonic(), ours.revision()
         mirror.compare()
-        check_assent(mirror.found, etcd, ours, replace=replace)
+        warnings = _short_leases(etcd, began) if prepare else []
+        check_other(etcd.gateway, ours.client.status().cluster_id)
+        check_assent(found, etcd, ours, replace=replace)
+        own = OwnWrites(found, etcd, ours, present)
+        losses = own.losses() if replace else []
+        if prepare and not replace:
+            warnings += own.spare()
+        elif not replace:
+            own.check()
+        released = some_keys(key for key, lease in found.own_keys() if is_parking(lease))
+        history = _lost_history(ours, mirror.done.source_revision)
+        if losses or history:
+            announce(losses + history, bool(history))
         _go_above(ours.client, mirror.done.source_revision)
+        own.begin()
         if prepare:
             mirror.prepare()
         else:
-            mirror.copy_all()
+            mirror.copy_all((lambda: None) if replace else own.check_again)
         why = "" if prepare else mirror.why_not_equal()
-        done, kept = mirror.done, mirror.found.own_count()
+        done = mirror.done
+        own.end(done.source_revision)
+        if released and done.is_equal:
+            warnings.append(f"deleted {released}: the lease or lock has ended in etcd since the last run")
+        kept = sum(not is_parking(lease) for _, lease in found.own_keys())
+        if kept and not replace:
+            names = some_keys(key for key, lease in found.own_keys() if not is_parking(lease))
+            warnings.append(
+                f"kept {output.counted(kept, 'key')} that etcd does not have: --replace deletes {names}"
+            )
     revision = etcd.revision()
     # In this cluster's history, the same revision numbers mean other changes than in etcd.
     ours.compact(oldest_kept(revision))
-    counts = done.keys, done.put + done.deleted, done.leases
-    return TakenOver(*counts, revision, ours.revision(), not (prepare or why), why, kept)
+    counts = done.keys, done.put + done.deleted, done.leases, revision, ours.revision()
+    return TakenOver(*counts, not (prepare or why), why, kept, done.ended_leases, warnings)
+
+
+def _short_leases(etcd: EtcdSide, began: float) -> list[str]:
+    """The last run compares twice and then reads the leases. Nobody renews them meanwhile."""
+    ttls = etcd.lease_ttls(etcd.leases()).values()
+    seconds = 2 * (time.monotonic() - began)
+    if not (count := sum(ttl_seconds < seconds for ttl_seconds in ttls)):
+        return []
+    return [
+        f"the last run may take {seconds:.0f} s or more, so {output.counted(count, 'lease')} with a TTL from "
+        f"{min(ttls)} s would end meanwhile. A move with a snapshot keeps all leases"
+    ]
+
+
+def _lost_history(ours: AssentSide, etcd_revision: int) -> list[str]:
+    """Names what the raise and the compaction will discard. A new cluster is at revision 1."""
+    present = ours.revision()
+    is_raised = not _is_far_above(present, etcd_revision) and ours.count() <= MAX_RAISED_KEYS
+    last = present if is_raised else min(present, oldest_kept(etcd_revision))
+    if last <= 1 or not ours.has_revision(last - 1):
+        return []
+    return [
+        f"the import discards this cluster's history up to revision {last}, except that of kept paths: "
+        "`assent undo` and `assent revert` cannot go back to it"
+    ]
+
+
+def _is_far_above(present: int, etcd_revision: int) -> bool:
+    return present >= etcd_revision + MARGIN // 2
 
 
 def _go_above(client: Client, revision: int) -> None:
@@ -100,7 +184,7 @@ def _go_above(client: Client, revision: int) -> None:
     If the cluster has too many keys for that, it is enough that its revision is already ahead.
     """
     present = client.range("/", "0", count_only=True).revision
-    if present >= revision + MARGIN // 2:  # as in a repeated import
+    if _is_far_above(present, revision):  # as in a repeated import
         return
     try:
         client.cluster.raise_revision(revision + MARGIN)

@@ -4,21 +4,24 @@ Knows two sides, and not which of them is etcd. Each round compares both and cha
 can be interrupted and repeated, and a round that finds nothing to write is the proof.
 
 Keys are written without their leases, which come last. A lease that ended during a long copy would take an
-old key with it, and all younger keys would have to be created again behind that one.
+old key with it, and all younger keys would have to be created again behind that one. Until then, such a key
+may be parked on a lease that outlasts any move. That tells it from the target's own keys, also for a later
+run, so that it goes if the source no longer has it.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import groupby, pairwise
+from itertools import groupby, islice, pairwise, repeat
 from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kvstore.cli import output
 from kvstore.cli.transfer.comparison import Comparison, Row, Wanted
+from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS
 
 ROUNDS: Final = 3  # one to copy, one for what happened meanwhile, and one for the proof
 BATCH_KEYS: Final = 128  # etcd's default for the operations of a transaction
@@ -26,7 +29,11 @@ BATCH_BYTES: Final = 1 << 20  # well below the 1.5 MiB that both stores take in 
 _OPERATION_BYTES: Final = 64  # an upper bound for an operation without its key and value
 _SHOWN_BYTES: Final = 80  # of a key, in a message
 _SCANNED_KEYS: Final = 4000  # in one search for a put: etcd loads all values of the range for it
+_SCANNED_BYTES: Final = 16 << 20
+_CHUNK_CALLS: Final = 500  # that are under way together
 _TRIAL_SECONDS: Final = 60
+_PARKING: Final = 0x7061726B  # the upper half of the id of a parking lease
+_PARKING_SECONDS: Final = 365 * 86_400
 
 Item = TypeVar("Item")
 
@@ -60,16 +67,16 @@ class Side(Protocol):
 
     def leases(self) -> set[int]: ...
 
-    def lease_ttl(self, lease: int) -> int:
-        """Returns the seconds for which the lease was granted; 0 if it has ended."""
+    def lease_ttls(self, leases: Collection[int]) -> dict[int, int]:
+        """Returns the seconds for which each lease was granted. Leaves out those that have ended."""
 
     def write(self, revisions: Sequence[Sequence[Put]]) -> None:
         """Carries out each list of puts after the one before, and at a later revision."""
 
     def delete(self, keys: Sequence[bytes]) -> None: ...
 
-    def grant(self, lease: int, ttl_seconds: int) -> None:
-        """Grants a lease under this id. The lease must not exist."""
+    def grant(self, ttls: Mapping[int, int]) -> None:
+        """Grants leases under these ids, for so many seconds. They must not exist."""
 
     def renew(self, leases: Sequence[int]) -> bool:
         """Returns False if one of the leases has ended."""
@@ -88,20 +95,29 @@ class Copied:
     put: int = 0  # keys whose value was written, also those that were only created again
     deleted: int = 0
     leases: int = 0
+    ended_leases: int = 0  # in the source, between the start of the run and their copy
     source_revision: int = 0  # before the last comparison
     is_equal: bool = False  # whether the target was found to have all that this comparison saw
 
 
 class Mirror:
-    """One run of a copy. With `deletes`, the target loses the keys that the source lacks."""
+    """One run of a copy. With `deletes`, the target loses the keys that the source lacks.
 
-    def __init__(self, source: Side, target: Side, tell: Callable[[str], None], *, deletes: bool) -> None:
+    `parks` is for a target that may keep such keys, in this run or in a later one.
+    """
+
+    def __init__(
+        self, source: Side, target: Side, tell: Callable[[str], None], *, deletes: bool, parks: bool = False
+    ) -> None:
         self._source = source
         self._target = target
         self._tell = tell
         self._deletes = deletes
+        self._parks = parks
         self._target_revision = 0  # what it is if nobody else has written since the last comparison began
         self._source_leases: set[int] = set()  # when leases were last copied
+        self._seen_leases: set[int] = set()  # of the source, at any time of this run
+        self._parking = _parking_places(target) if parks else repeat(0)
         self.found = Comparison()
         self.done = Copied()
 
@@ -111,6 +127,7 @@ class Mirror:
     def compare(self) -> None:
         """Reads both sides. Changes nothing."""
         self.done.source_revision = self._source.revision()
+        self._seen_leases |= self._source.leases()
         self.found.read_source(self._counted(self._source))
         self.found.keep_leases(self._source.leases())
         self._target_revision = self._target.revision()
@@ -141,15 +158,21 @@ class Mirror:
         with trial_lease(self._target):
             pass
 
-    def copy_all(self) -> None:
-        """Follows compare(). Copies until both sides are equal, or the rounds are used up."""
+    def copy_all(self, check: Callable[[], None] = lambda: None) -> None:
+        """Follows compare(). Copies until both sides are equal, or the rounds are used up.
+
+        `check` follows each further comparison, and may raise.
+        """
         for left in reversed(range(ROUNDS)):
             has_written = self.copy_keys()
             if not has_written or not left:
                 self.done.is_equal = self._copy_leases() and not has_written and self._is_target_unchanged()
+            if self.done.is_equal and self._parks:
+                self._end_parking()
             if self.done.is_equal or not left:
                 return
             self.compare()
+            check()
 
     def why_not_equal(self) -> str:
         """Follows copy_all(). Returns nothing if the proof holds, and otherwise what has disturbed it."""
@@ -177,7 +200,7 @@ class Mirror:
             if leases == before:
                 break
         self.found.keep_leases(leases)
-        ranges = pairwise([b"\x00", *self.found.bounds(_SCANNED_KEYS), b"\x00"])
+        ranges = pairwise([b"\x00", *self.found.bounds(_SCANNED_KEYS, _SCANNED_BYTES), b"\x00"])
         return count >= self.found.source_count() and not any(
             source.has_put_after(revision, start, end) for start, end in ranges
         )
@@ -193,11 +216,13 @@ class Mirror:
 
     def _write(self, batch: list[Wanted]) -> None:
         values = self._source.values([each.key for each in batch])
+        leases = {each.key: each.lease and next(self._parking) for each in batch if each.key in values}
         revisions: list[list[Put]] = []
         for _, together in groupby(batch, attrgetter("turn")):
-            puts = [Put(each.key, values[each.key]) for each in together if each.key in values]
+            puts = [Put(key, values[key], leases[key]) for key, *_ in together if key in values]
             revisions += batches(puts, lambda put: len(put.key) + len(put.value or b""))  # values may grow
         self._target.write(revisions)
+        self.found.note_written(leases.items())
         self.done.put += len(values)
         self._tell(f"writing: {self.done.put} of at most {output.counted(self.done.keys, 'key')}")
 
@@ -205,47 +230,67 @@ class Mirror:
         """Grants each lease with its full TTL, and attaches its keys. Returns False if a key was lost."""
         self._tell("granting leases")
         self._source_leases = self._source.leases()
-        ttls = {lease: self._source.lease_ttl(lease) for lease in self._source_leases}
-        ttls = {lease: ttl_seconds for lease, ttl_seconds in ttls.items() if ttl_seconds}
-        self.done.leases = len(ttls)
+        self._seen_leases |= self._source_leases
+        ttls = self._source.lease_ttls(self._source_leases)
+        self.done.leases, self.done.ended_leases = len(ttls), len(self._seen_leases - ttls.keys())
         self.found.keep_leases(ttls)
-        self.done.deleted += self._delete(
-            self.found.extra_keys() if self._deletes else self.found.ended_keys()
-        )
-        present = self._target.leases() & ttls.keys()
-        if (self.found.target_leases() & ttls.keys()) - present:
+        if self._deletes:
+            self.done.deleted += self._delete(self.found.extra_keys())
+        present = self._target.lease_ttls(self._target.leases() & ttls.keys())
+        if (self.found.target_leases() & ttls.keys()) - present.keys():
             return False
         # A lease cannot change its TTL. It is granted anew, while its keys are out of harm's way.
-        unfit = {lease for lease in present if self._target.lease_ttl(lease) != ttls[lease]}
+        unfit = {lease for lease in present if present[lease] != ttls[lease]}
+        if not self._deletes:  # keys of the target's own would end with the lease
+            unfit -= {lease for _, lease in self.found.own_keys()}
         ordered = sorted(ttls, key=ttls.__getitem__, reverse=True)  # the shortest have least to lose
-        fit = present - unfit
+        fit = present.keys() - unfit
         if not self._target.renew([lease for lease in ordered if lease in fit]):
             return False
         try:
-            self._attach(self.found.detach(unfit), 0)
-            for lease in ordered:
-                if lease in unfit:
+            detached = self.found.detach(unfit)
+            self._attach((key, size, lease and next(self._parking)) for key, size, lease in detached)
+            for leases in chunks(ordered):
+                for lease in unfit.intersection(leases):
                     self._target.revoke(lease)
-                if lease not in fit:
-                    self._target.grant(lease, ttls[lease])
-                self._attach(self.found.keys_of_lease(lease), lease)
+                self._target.grant({lease: ttls[lease] for lease in leases if lease not in fit})
+                self._attach(self.found.keys_of_leases(leases))
         except KeyLost:
             return False
         self.done.keys = self.found.source_count()
         return ttls.keys() <= self._target.leases()
 
-    def _attach(self, sizes: Iterable[tuple[bytes, int]], lease: int) -> None:
-        """The values are not sent, but a store bounds those that one transaction keeps."""
-        for batch in batches(sizes, itemgetter(1)):
-            self._target.write([[Put(key, None, lease) for key, _ in batch]])
+    def _attach(self, keys: Iterable[tuple[bytes, int, int]]) -> None:
+        """Takes keys with size and lease. No value is sent, but a store bounds those that a request keeps."""
+        for batch in batches(keys, itemgetter(1)):
+            self._target.write([[Put(key, None, lease) for key, _, lease in batch]])
             self._target_revision += 1
+
+    def _end_parking(self) -> None:
+        """The keys that are still parked are those that the source has lost."""
+        leases = set(filter(is_parking, self._target.leases())) - self._source_leases
+        self.done.deleted += self.found.forget_leased(leases)
+        for lease in leases:
+            self._target.revoke(lease)
+
+
+def is_parking(lease: int) -> bool:
+    return lease >> 32 == _PARKING
+
+
+def _parking_places(side: Side) -> Iterator[int]:
+    """Yields a lease for each key that is to be parked."""
+    while True:
+        lease = _PARKING << 32 | secrets.randbits(32)
+        side.grant({lease: _PARKING_SECONDS})
+        yield from repeat(lease, MAX_LEASE_KEYS)
 
 
 @contextmanager
 def trial_lease(side: Side) -> Iterator[int]:
     """Holds a lease without keys. After an interruption it ends by itself."""
     lease = secrets.randbits(62) + 1
-    side.grant(lease, _TRIAL_SECONDS)
+    side.grant({lease: _TRIAL_SECONDS})
     yield lease
     side.revoke(lease)
 
@@ -267,6 +312,20 @@ def batches(items: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[l
         size_bytes += bytes_here
     if batch:
         yield batch
+
+
+def chunks(items: Iterable[Item]) -> Iterator[list[Item]]:
+    """Splits items, each of which needs a call of its own, into lists that are sent together."""
+    rest = iter(items)
+    return iter(lambda: list(islice(rest, _CHUNK_CALLS)), [])
+
+
+def warn_of_ended(count: int, source: str) -> None:
+    if count:
+        output.warn(
+            f"{output.counted(count, 'lease')} ended in {source} during this run, so neither they nor their "
+            "keys were copied. Their owners must register again"
+        )
 
 
 def oldest_kept(revision: int) -> int:

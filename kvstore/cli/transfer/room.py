@@ -12,7 +12,8 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from kvstore.backup.misfits import key_misfits, lease_count_misfits, lease_misfits, lease_name, quoted
-from kvstore.cli.transfer.etcd_gateway import EtcdFailed
+from kvstore.cli.exit_codes import NotOurs
+from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
 from kvstore.cli.transfer.mirror import trial_lease
 from kvstore.errors import AssentError, PermissionDenied, TooLarge
 from kvstore.protocol.key_paths import below, normal_path
@@ -23,6 +24,12 @@ if TYPE_CHECKING:
     from kvstore.cli.transfer.etcd_side import EtcdSide
 
 _MAX_NAMED: Final = 50
+
+
+def check_other(gateway: Gateway, cluster_id: str) -> None:
+    """Raises NotOurs if both sides are one cluster. The gateway must have answered before."""
+    if f"{gateway.cluster_id:x}" == cluster_id.lstrip("0"):
+        raise NotOurs(f"{gateway.url} is a proxy of this cluster: give the address of etcd")
 
 
 def check_assent(found: Comparison, etcd: EtcdSide, ours: AssentSide, *, replace: bool) -> None:

@@ -24,13 +24,12 @@ from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.etcd_users import MARK, Accounts
-from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown
-from kvstore.cli.transfer.room import check_etcd
+from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown, warn_of_ended
+from kvstore.cli.transfer.room import check_etcd, check_other
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
 
-ALARMS: Final = b"etcd/alarm/"  # where etcd proxies keep their alarms, which mean nothing to an etcd
 MARGIN: Final = 1_000_000_000  # by which etcd's revision is advised to exceed this cluster's
 _RUNNING: Final = "running"  # in a mark, in place of the revisions, until the run has ended
 _SHOWN: Final = 3  # keys, users and roles in a refusal
@@ -51,20 +50,25 @@ class HandedOver:
     etcd_revision: int
     equal: bool
     why_not_equal: str  # of a preparation only if users or roles differ
+    ended_leases: int  # in this cluster, during the run
 
 
 def export_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prepare: bool) -> None:
     """Carries out `assent export --to-etcd`."""
     with (
         invocation.client() as client,
-        closing(AssentSide(client, invocation.async_client, hidden=(ALARMS,))) as ours,
+        closing(AssentSide(client, invocation.async_client, hides_alarms=True)) as ours,
         Progress("reading etcd") as progress,
     ):
         done = hand_over(ours, EtcdSide(gateway), progress.tell, replace=replace, prepare=prepare)
+        must_log_in = invocation.keys is not None or client.users.list().must_log_in
     if invocation.write_out == "json":
         output.write_json(asdict(done))
     else:
         output.write_line(_summary(done).encode())
+    warn_of_ended(done.ended_leases, ours.name)
+    if must_log_in and not gateway.is_logged_in:
+        output.warn("this cluster checks rights, but etcd lets everybody in until `etcdctl auth enable`")
     if done.users:
         output.say("passwords do not travel: see `etcdctl user passwd` and `etcdctl auth enable`")
     if done.etcd_revision < oldest_kept(done.revision):
@@ -98,8 +102,7 @@ def hand_over(
     gateway, cluster_id = etcd.gateway, ours.client.status().cluster_id
     listed = ours.client.users.list()
     present = etcd_users.read_accounts(gateway)
-    if gateway.cluster_id == int(cluster_id, 16):
-        raise NotOurs(f"{gateway.url} is a proxy of this cluster: name the etcd that is to take its place")
+    check_other(gateway, cluster_id)
     wanted = etcd_users.with_administrators(etcd_users.accounts_of(listed.users), present, gateway.user)
     mark = _Mark(gateway, cluster_id)
     with closing(Mirror(ours, etcd, tell, deletes=True)) as mirror:
@@ -132,7 +135,8 @@ def hand_over(
     if etcd_revision >= oldest_kept(revision):
         etcd.compact(oldest_kept(revision))  # in etcd's history, these numbers mean other changes
     counts = done.keys, done.leases, len(wanted.users), len(wanted.roles), done.put, done.deleted
-    return HandedOver(*counts, _removed(wanted, present), revision, etcd_revision, is_equal, why)
+    removed = _removed(wanted, present)
+    return HandedOver(*counts, removed, revision, etcd_revision, is_equal, why, done.ended_leases)
 
 
 def _why_other_accounts(wanted: Accounts, gateway: Gateway) -> str:

@@ -25,7 +25,7 @@ class Contender:
 
     def __init__(self, stack: ExitStack, url: str, lock: str, lease: int) -> None:
         side = side_of(url)
-        side.grant(lease, TTL_SECONDS)
+        side.grant({lease: TTL_SECONDS})
         self.key = f"{lock}/{lease:x}"
         command = [go_load(Path(__file__).with_name("contender.go")), url, lock, str(lease)]
         pipe, nowhere = subprocess.PIPE, subprocess.DEVNULL

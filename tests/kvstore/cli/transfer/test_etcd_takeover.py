@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import socket
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from itertools import count
+from random import Random
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli
-from kvstore.cli.exit_codes import NOT_EQUAL
+from kvstore.cli.exit_codes import GENERAL, NOT_EQUAL, REFUSED
 from kvstore.cli.transfer import etcd_side
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.comparison import Row
@@ -73,7 +77,9 @@ class Both:
     def take_over(self, *, replace: bool = False, prepare: bool = False) -> TakenOver:
         source = EtcdSide(Gateway(self.address, Access(), 20))
         with closing(AssentSide(self.ours, lambda: AsyncClient(self.endpoints))) as ours:
-            return take_over(source, ours, lambda doing: None, replace=replace, prepare=prepare)
+            return take_over(
+                source, ours, lambda doing: None, lambda *_: None, replace=replace, prepare=prepare
+            )
 
     def command(self, *words: str):
         words = "import", f"--endpoints={','.join(self.endpoints)}", f"--from-etcd={self.address}", *words
@@ -94,7 +100,7 @@ def both() -> Iterator[Both]:
 
 
 def test_keys_come_over_page_by_page_with_their_bytes(both, monkeypatch):
-    monkeypatch.setattr(etcd_side, "FIRST_ROWS", 2)
+    monkeypatch.setattr(etcd_side, "WIDE_RANGE_KEYS", 4)
     monkeypatch.setattr(etcd_side, "MAX_ROWS", 3)
     values = {b"/registry/%d" % number: bytes([number, 0, 255]) for number in range(20)}
     for key, value in {**values, b"\x01": b"", b"\xff\xff": b"last"}.items():
@@ -235,7 +241,7 @@ def test_a_write_to_etcd_is_no_success_but_the_end_of_a_lease_is(both, late, cod
     both.etcd.put("/leased", "", lease=7)
     copy_all = Mirror.copy_all
     monkeypatch.setattr("kvstore.cli.transfer.mirror._SCANNED_KEYS", 1)
-    monkeypatch.setattr(Mirror, "copy_all", lambda self: (copy_all(self), late(both)))
+    monkeypatch.setattr(Mirror, "copy_all", lambda *given: (copy_all(*given), late(both)))
     done = both.command("--replace")
     assert done.exit_code == code and said in done.output, done.output
 
@@ -245,6 +251,123 @@ def test_an_import_without_replace_says_that_it_keeps_other_keys(both):
     done = both.command()
     assert done.exit_code == 0 and "kept 1 key that etcd does not have" in done.output
     assert "kept" not in both.command("--replace").output
+
+
+def test_no_page_can_be_huge_and_few_ask_for_a_wide_range(monkeypatch):
+    monkeypatch.setattr(etcd_side, "WIDE_RANGE_KEYS", 100)
+    random, asked = Random(1), []
+    keys = sorted({bytes(random.choices(b"\0\1a\xfe\xff", k=random.randint(1, 7))) for _ in range(9000)})
+
+    def ask(method, key, range_end, limit):
+        found = [each for each in keys if key <= each and (range_end == b"\0" or each < range_end)]
+        asked.append((limit, len(found)))
+        page = [{"key": base64.b64encode(each)} for each in found[:limit]]
+        return {"kvs": page, "count": len(found), "more": len(found) > limit}
+
+    assert [row.key for row in EtcdSide(SimpleNamespace(ask=ask)).rows()] == keys
+    assert max(limit for limit, _ in asked) <= 32
+    assert sum(counted for _, counted in asked) < 15 * len(keys)
+
+
+def test_a_repeated_import_takes_back_nothing_that_others_have_written(both):
+    for name in "abc":
+        both.etcd.put(f"/{name}", "old")
+    both.command("--prepare")
+    both.etcd.put("/a", "newer")
+    assert both.command().exit_code == 0
+    both.ours.put("/a", "mine")
+    both.ours.delete("/b")
+    for _ in range(2):
+        refused = both.command()
+        assert refused.exit_code == REFUSED and "outside of an import, in /a, /b." in refused.output
+        both.etcd.put("/new", "")
+        prepared = both.command("--prepare")
+        assert prepared.exit_code == 0 and "did not overwrite" in prepared.output
+        assert both.ours.get("/a").value == b"mine" and not both.ours.get("/b") and both.ours.get("/new")
+    assert "--replace overwrites what was written or deleted here" in both.command("--replace").output
+    assert both.ours.get("/a").value == b"newer" and len(both.ours.users.list().users) == 1
+
+
+def test_a_key_of_both_stores_stays_until_its_owner_gives_it_up(both):
+    both.ours.put("/both", "mine")
+    both.etcd.put("/both", "theirs")
+    both.etcd.put("/a", "1")
+    assert "did not overwrite this cluster's own data in /both" in both.command("--prepare").output
+    both.etcd.put("/a", "2")
+    assert "in /both. Nothing was changed" in both.command().output
+    both.ours.delete("/both")
+    assert both.command().exit_code == 0 and both.ours.get("/both").value == b"theirs"
+
+
+def test_an_interrupted_import_goes_on_but_stops_at_a_write_of_others(both, monkeypatch):
+    both.etcd.put("/a", "1")
+    copy_keys = Mirror.copy_keys
+
+    def interrupted(self):
+        copy_keys(self)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Mirror, "copy_keys", interrupted)
+        assert both.command().exit_code == 130
+    both.etcd.put("/a", "2")
+    with monkeypatch.context() as patch:
+        patch.setattr(Mirror, "copy_keys", lambda self: (copy_keys(self), both.ours.put("/a", "mine"))[0])
+        assert "others have written here during the import, in /a" in both.command().output
+    assert both.command().exit_code == REFUSED and both.ours.get("/a").value == b"mine"
+
+
+def test_a_lock_that_is_released_after_the_preparation_goes_and_own_keys_stay(both):
+    both.etcd.grant_lease(500, id=7)
+    both.etcd.put("/lock/7", "", lease=7)
+    both.take_over(prepare=True)
+    both.ours.put("/own", "1")
+    both.etcd.revoke_lease(7)
+    said = both.command().output
+    assert "deleted /lock/7: the lease or lock has ended" in said and "--replace deletes /own" in said
+    assert [item.key for item in both.ours.prefix("/").items] == [b"/own"] and not both.ours.leases().ids
+
+
+def test_a_lease_of_the_cluster_with_an_id_of_etcd_is_not_revoked(both):
+    both.ours.grant_lease(600, id=7)
+    both.ours.put("/own", "1", lease=7)
+    both.etcd.grant_lease(300, id=7)
+    assert "the lease 7 has another TTL" in both.command("--prepare").output
+    refused = both.command()
+    assert refused.exit_code == REFUSED and "would revoke the lease 7" in refused.output
+    assert both.ours.get("/own").lease == 7
+
+
+def test_history_is_discarded_only_after_a_warning_and_a_person_may_decline(both, monkeypatch):
+    revision = both.ours.put("/own", "1").revision
+    both.ours.delete("/own")
+    monkeypatch.setattr("kvstore.cli.transfer.from_etcd.has_terminal", lambda: True)
+    monkeypatch.setattr("kvstore.cli.transfer.from_etcd.agrees", lambda question: False)
+    assert both.command("--prepare").exit_code == GENERAL and both.ours.get("/own", revision=revision)
+    assert "discards this cluster's history up to revision 3" in both.command("--prepare", "--yes").output
+    both.ours.put("/own", "2")
+    again = both.command()
+    assert again.exit_code == 0 and "history" not in again.output
+
+
+def test_a_proxy_of_the_same_cluster_is_refused_before_any_change(both, monkeypatch):
+    status = Client.status
+    monkeypatch.setattr(Client, "status", lambda *given: status(*given)._replace(cluster_id="07"))
+    refused = both.command()
+    assert refused.exit_code == REFUSED and "is a proxy of this cluster" in refused.output
+    assert both.ours.put("/a", "").revision == 2
+
+
+def test_short_leases_are_foretold_and_ended_ones_are_counted(both, monkeypatch):
+    both.etcd.grant_lease(50, id=7)
+    both.etcd.grant_lease(500, id=8)
+    monkeypatch.setattr(
+        "kvstore.cli.transfer.from_etcd.time", SimpleNamespace(monotonic=count(0, 30).__next__)
+    )
+    assert "60 s or more, so 1 lease with a TTL from 50 s" in both.command("--prepare").output
+    copy_all = Mirror.copy_all
+    monkeypatch.setattr(Mirror, "copy_all", lambda *given: (both.etcd.revoke_lease(7), copy_all(*given)))
+    assert "1 lease ended in etcd during this run" in both.command("--replace").output
 
 
 def test_a_preparation_names_all_that_the_last_run_would_refuse(both, monkeypatch):
@@ -303,7 +426,7 @@ def test_a_cluster_with_many_keys_of_its_own_is_no_place_for_an_etcd(both, monke
     for name in "abc":
         both.ours.put(f"/{name}", "own")
     for number in range(10):
-        both.etcd.put("/a", str(number))
+        both.etcd.put("/theirs", str(number))
     with pytest.raises(AssentError, match="import into a new one"):
         both.take_over()
 

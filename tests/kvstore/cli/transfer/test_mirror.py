@@ -44,8 +44,8 @@ class Store:
     def leases(self):
         return set(self.ttls)
 
-    def lease_ttl(self, lease):
-        return self.ttls.get(lease, 0)
+    def lease_ttls(self, leases):
+        return {lease: self.ttls[lease] for lease in leases if lease in self.ttls}
 
     def write(self, revisions):
         for puts in revisions:
@@ -63,15 +63,15 @@ class Store:
         self.now += 1
         self.keys = {key: row for key, row in self.keys.items() if key not in keys}
 
-    def grant(self, lease, ttl_seconds):
-        assert lease not in self.ttls
-        self.ttls[lease] = ttl_seconds
+    def grant(self, ttls):
+        assert not ttls.keys() & self.ttls.keys()
+        self.ttls |= ttls
 
     def renew(self, leases):
         return self.ttls.keys() >= {*leases}
 
     def revoke(self, lease):
-        self.now += 1
+        self.now += any(row.lease == lease for row in self.keys.values())
         self.ttls.pop(lease, None)
         self.keys = {key: row for key, row in self.keys.items() if row.lease != lease}
 
@@ -89,11 +89,11 @@ def use(store, random, steps):
             case "lease" if lease in store.ttls:
                 store.revoke(lease)
             case "lease":
-                store.grant(lease, random.choice([5, 60]))
+                store.grant({lease: random.choice([5, 60])})
 
 
-def copy(source, target, *, deletes=True, prepare=False):
-    with closing(Mirror(source, target, lambda doing: None, deletes=deletes)) as run:
+def copy(source, target, *, deletes=True, prepare=False, parks=False):
+    with closing(Mirror(source, target, lambda doing: None, deletes=deletes, parks=parks)) as run:
         run.compare()
         (run.prepare if prepare else run.copy_all)()
         return run.done
@@ -128,11 +128,11 @@ def test_a_run_makes_the_target_equal_whatever_happened_before(first_seed, monke
             use(source, random, random.choice([3, 40]))
             before_change(target, random.randrange(40), interrupt)
             with suppress(Interrupted):
-                copy(source, target, prepare=random.random() < 0.5)
+                copy(source, target, prepare=random.random() < 0.5, parks=seed % 2)
             target.before_change = lambda: None
             target.revoke(random.randint(1, 8))
             use(source, random, 3)
-            assert copy(source, target).is_equal, seed
+            assert copy(source, target, parks=seed % 2).is_equal, seed
             assert_equal(source, target)
             revision = target.now
             assert copy(source, target).is_equal and target.now == revision, seed
@@ -153,7 +153,7 @@ def test_a_lease_that_ends_in_the_target_during_a_run_is_never_overlooked():
 
 def test_a_write_to_the_target_after_its_comparison_is_never_overlooked():
     source, target = Store(), Store()
-    source.grant(7, 5)
+    source.grant({7: 5})
     source.write([[Put(b"leased", b"", 7), Put(b"plain", b"")]])
     copy(source, target, prepare=True)
     before_change(target, 0, lambda: target.write([[Put(b"plain", b"foreign")]]))
@@ -167,7 +167,7 @@ def test_a_lease_that_the_source_grants_too_late_spoils_the_proof():
         run.compare()
         run.copy_all()
         assert not run.why_not_equal()
-        source.grant(7, 5)
+        source.grant({7: 5})
         assert run.why_not_equal()
 
 
@@ -180,7 +180,7 @@ def test_a_preparation_fails_if_the_target_takes_no_lease():
 
 def test_after_a_preparation_no_lease_can_end_and_only_the_news_are_written():
     source, target = Store(), Store()
-    source.grant(7, 5)
+    source.grant({7: 5})
     source.write([[Put(b"oldest", b"", 7)], *([Put(b"%d" % number, b"")] for number in range(50))])
     copy(source, target, prepare=True)
     assert not target.ttls
@@ -191,9 +191,33 @@ def test_after_a_preparation_no_lease_can_end_and_only_the_news_are_written():
 
 def test_a_key_whose_lease_ends_during_a_run_does_not_stay_without_one():
     source, target = Store(), Store()
-    source.grant(7, 5)
+    source.grant({7: 5})
     source.write([[Put(b"lock", b"", 7)]])
     target.write([[Put(b"own", b"")]])
     before_change(target, 0, lambda: source.revoke(7))
-    assert copy(source, target, deletes=False).is_equal
-    assert [*target.keys] == [b"own"]
+    done = copy(source, target, deletes=False, parks=True)
+    assert done.is_equal and done.ended_leases == 1
+    assert [*target.keys] == [b"own"] and not target.ttls
+
+
+def test_no_interruption_leaves_a_leased_key_without_a_lease_or_costs_a_key_of_the_target(monkeypatch):
+    monkeypatch.setattr(mirror, "BATCH_KEYS", 2)
+    monkeypatch.setattr(mirror, "MAX_LEASE_KEYS", 3)
+    for seed in range(60):
+        random, source, target = Random(seed), Store(), Store()
+        target.grant({4: 9})
+        target.write([[Put(b"own", b""), Put(b"own leased", b"", 4)]])
+        for turn in range(4):
+            lease = 1 + turn
+            source.grant({lease: 5})
+            source.write([[Put(b"%d/%d" % (turn, number), b"", lease)] for number in range(4)])
+            before_change(target, random.randrange(8), interrupt)
+            with suppress(Interrupted):
+                copy(source, target, deletes=False, parks=True, prepare=random.random() < 0.5)
+            source.revoke(random.randint(1, 3))
+        target.before_change = lambda: None
+        assert copy(source, target, deletes=False, parks=True).is_equal, seed
+        for lease in {1, 2, 3} - source.leases():
+            target.revoke(lease)  # nobody renews it
+        assert target.keys.keys() == {b"own", b"own leased", *source.keys}, seed
+        assert target.leases() == source.leases(), seed
