@@ -4,7 +4,7 @@ It relies on this: an object appears whole or not at all, and is then listed and
 come in pages and in any order. A write whose answer is lost may be repeated, since it has the same content.
 
 SeaweedFS may also leave an empty object if the writer dies. Its name would promise changes that were never
-saved, so it is not listed.
+saved, so it is not listed. It may also have lost its content later, so readers warn of it.
 """
 
 from __future__ import annotations
@@ -77,18 +77,25 @@ class Bucket:
         self._files = _connect(address)
         self._renew_at = 0.0
         self._overtaken: list[str] = []  # empty log files of the last listing that nobody will write again
+        self._unfinished: list[str] = []
 
     def sizes(self) -> dict[str, int]:
         sizes = self._listed("file")
         empty = [parse_name(name) for name, size in sizes.items() if not size]
         whole = [parse_name(name) for name, size in sizes.items() if size] if empty else []
         end = max((each.last_index for each in whole if isinstance(each, LogFile)), default=0)
+        unfinished = []
         for each in empty:
             # An earlier base stops no restore, and the keeper deletes it with a warning.
             if isinstance(each, LogFile) or (isinstance(each, Base) and each.log_index > end):
                 del sizes[each.name]
+                unfinished.append(each.name)
+        self._unfinished = unfinished
         self._overtaken = [each.name for each in empty if isinstance(each, LogFile) and each.last_index < end]
         return sizes
+
+    def unfinished(self) -> list[str]:
+        return self._unfinished
 
     def folders(self) -> set[str]:
         return {name.rstrip("/") for name in self._listed("directory")}
@@ -96,7 +103,7 @@ class Bucket:
     def below(self, folder: str) -> Storage:
         below = copy.copy(self)  # with the same connections
         below.address, below._root = f"{self.address}/{folder}", self._key(folder)
-        below._overtaken = []
+        below._overtaken, below._unfinished = [], []
         return below
 
     def _listed(self, kind: str) -> dict[str, int]:

@@ -35,6 +35,9 @@ class EncryptedStorage:
     def sizes(self) -> dict[str, int]:
         return self._plain.sizes()
 
+    def unfinished(self) -> list[str]:
+        return self._plain.unfinished()
+
     def folders(self) -> set[str]:
         return self._plain.folders()
 

@@ -18,7 +18,7 @@ from datetime import datetime
 from functools import cached_property
 from typing import Final
 
-from kvstore.archive.catalog import Catalog, ms_of
+from kvstore.archive.catalog import Base, Catalog, LogFile, ms_of, parse_name
 from kvstore.archive.errors import (
     BeyondTheEnd,
     DamagedArchive,
@@ -61,6 +61,16 @@ class Part:
     @cached_property
     def replay(self) -> Replay:
         return Replay(self.storage, self._tell, self.catalog)
+
+    def empty_at_the_end(self) -> list[str]:
+        """Returns the empty files whose names promise later changes than the others have."""
+        index, files = self.catalog.last_index, map(parse_name, sorted(self.storage.unfinished()))
+        return [
+            file.name
+            for file in files
+            if (isinstance(file, Base) and file.log_index > index)
+            or (isinstance(file, LogFile) and file.last_index > index)
+        ]
 
     def is_of(self, cluster: Owner) -> bool:
         return self.record is not None and self.record.owner.admits(cluster)
@@ -127,6 +137,12 @@ class Lineage:
             f"the cluster {part.cluster_id} has saved no base backup, so its changes are left out"
             for part in self.parts[self.parts.index(newest) + 1 :]
         ]
+        if empty := newest.empty_at_the_end():
+            found.append(
+                f"the newest files in {newest.storage.address} are empty, so their changes are left out: "
+                f"{', '.join(empty[-3:])}{f' and {len(empty) - 3} more' * (len(empty) > 3)}. An archiver "
+                "was killed while it wrote, or the storage has lost their content"
+            )
         if newest.catalog.has_met_fork:
             found.append(
                 "an archiver has refused nodes whose log is not this archive's. Their changes are not in it"

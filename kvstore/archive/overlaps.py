@@ -18,14 +18,14 @@ from kvstore.archive.storage import Storage
 
 
 class Fork(NamedTuple):
-    index: int  # of the first entry that differs
+    log_index: int  # of the first entry that differs
     one: LogFile
     other: LogFile
 
     def __str__(self) -> str:
         return (
             f"the archive has two pasts, as when an archiver runs on a copy of the disks: {self.one.name} "
-            f"and {self.other.name} differ from log index {self.index} on"
+            f"and {self.other.name} differ from log index {self.log_index} on"
         )
 
 
@@ -55,7 +55,7 @@ class Overlaps:
                     continue
                 index = first_difference(hashes[one], hashes[other], other.first_index - one.first_index)
                 self._results[pair] = None if index is None else Fork(other.first_index + index, one, other)
-            if (fork := self._results[pair]) and fork.index <= last_index:
+            if (fork := self._results[pair]) and fork.log_index <= last_index:
                 forks.append(fork)
         return min(forks, default=None)
 

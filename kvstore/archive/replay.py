@@ -327,9 +327,9 @@ class Replay:
                         name = log_file.name
                         fork = self._overlaps.fork(self._usable, index, log_file.last_index)
                         for batch in self._batches_in(log_file, data, rebuilt.cluster_id):
-                            if fork and batch.last_index >= fork.index:
-                                self._forks[max(index, fork.index - 1)] = str(fork)
-                                yield from _between(batch, index, fork.index)
+                            if fork and batch.last_index >= fork.log_index:
+                                self._forks[max(index, fork.log_index - 1)] = str(fork)
+                                yield from _between(batch, index, fork.log_index)
                                 return
                             if batch.last_index > index:
                                 yield batch.from_index(index + 1)

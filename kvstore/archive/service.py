@@ -10,7 +10,6 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import sha256
 from typing import Final
 
 from kvstore.archive.archiver import LASTING, Archiver
@@ -25,7 +24,6 @@ from kvstore.archive.succession import ClusterFolder
 from kvstore.client import Client
 from kvstore.errors import AssentError
 from kvstore.protocol.snapshot_requests import TellKey
-from kvstore.protocol_codes import NONCE_BYTES
 from raft.storage import StorageError
 
 LOOK_SECONDS: Final = 0.1  # how often the keeper looks whether a base is needed at once
@@ -51,9 +49,9 @@ class Service:
         on_base: Callable[[Base], None],
     ) -> None:
         storage, self._cluster_folder, self._client = cluster_folder.storage, cluster_folder, clients[1]
-        # The same after a restart, so that the nodes keep the log for this archive only once.
-        nonce = sha256(storage.address.encode(errors="replace")).digest()[:NONCE_BYTES]
-        feed = Feed(clients[0], nonce, TellKey.of(name_of(cluster_folder.root.address), storage.key_id))
+        # The nonce comes from the name, so the nodes know whose lag they hear, and keep the log only once.
+        key = TellKey.of(name_of(cluster_folder.root.address), storage.key_id)
+        feed = Feed(clients[0], key.nonce, key)
         seconds = clients[0].lowlevel.timeout_seconds
         self._archiver = Archiver(feed, endpoints, storage, timeout_seconds=seconds, warn=warn)
         self._keeper = Keeper(clients[1], storage, policy, warn=warn)

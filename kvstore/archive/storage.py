@@ -36,6 +36,9 @@ class Storage(Protocol):
     def sizes(self) -> dict[str, int]:
         """Returns the size of each file, by name."""
 
+    def unfinished(self) -> list[str]:
+        """Returns the empty files that the last call of sizes() left out, because a writer may have died."""
+
     def folders(self) -> set[str]: ...
 
     def below(self, folder: str) -> Storage:
@@ -191,6 +194,9 @@ class Directory:
                     if not entry.is_dir():
                         found[entry.name] = entry.stat().st_size
         return found
+
+    def unfinished(self) -> list[str]:
+        return []
 
     def folders(self) -> set[str]:
         with self._trying("list"), os.scandir(self._path) as entries:

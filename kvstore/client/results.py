@@ -192,7 +192,7 @@ class NodeStatus(NamedTuple):
     rules: int = 0  # the former name of `cluster_version`
     lists_clients: bool = False  # it tells who uses it, as every member does
     history_time_ms: int = 0  # the latest time that a leader has told, since 1970. 0: no times are recorded
-    archive_lag_ms: int = 0  # the age of the best continuous backup. 0: none has told since the node started
+    archive_lag_ms: int = 0  # of the archive that is most behind. 0: one has not told since the node started
     origin: int = 0  # differs between clusters that were begun with the same id. 0: not known
     cluster_version: int = 2  # says which rules are in force
     newest_cluster_version: int = 2  # that this node knows
@@ -394,6 +394,12 @@ def decode_history(result: list[Any], *, is_full: bool = False) -> History:
     return History(result[1], result[2], result[3], bool(result[4]), batches)
 
 
+def _archive_of(row: list[Any], common_lag_ms: object) -> ExpectedArchive:
+    """Nodes before 0.7 know one lag for all archives."""
+    lag_ms = [*row, common_lag_ms][len(_ARCHIVE_TYPES)]
+    return ExpectedArchive(*row[: len(_ARCHIVE_TYPES)])._replace(lag_ms=lag_ms if type(lag_ms) is int else 0)
+
+
 def _clocks_and_archives(fields: dict[str, Any]) -> dict[str, Any]:
     rows = fields.get("archives")
     offsets = _map(fields.get("clock_offsets_ms")).items()
@@ -401,7 +407,7 @@ def _clocks_and_archives(fields: dict[str, Any]) -> dict[str, Any]:
         "clock_offsets_ms": {str(name): offset for name, offset in offsets if type(offset) is int},
         "archive_keys": {str(name): str(key) for name, key in _map(fields.get("archive_keys")).items()},
         "archives": tuple(
-            ExpectedArchive(*row[: len(_ARCHIVE_TYPES)])
+            _archive_of(row, fields.get("archive_lag_ms"))
             for row in (rows if type(rows) is list else ())
             if type(row) is list and [*map(type, row[: len(_ARCHIVE_TYPES)])] == _ARCHIVE_TYPES
         ),

@@ -65,7 +65,7 @@ class Known(NamedTuple):
     @classmethod
     def of(cls, cluster_id: int, store: StoreMachine, members: Configuration) -> Known:
         history = store.history
-        own = {name: notes.base_ms for name, notes in history.archives.by_name.items() if name}
+        own = {name: each.base_ms for name, each in history.archives.by_name.items() if name and each.base_ms}
         replaced = tuple(each for each, _ in history.descent.replaced)
         archives, base_ms = tuple(sorted(own)), min(own.values(), default=0)
         end = max((note_of(address).source_end for address in members.addresses.values()), default=0)

@@ -397,9 +397,9 @@ class StoreApplier(ApplierActor):
     def _report(self, message: QueryStatus) -> None:
         at_port: Any = message.fields.get("watchers", 0)
         message.fields["watchers"] = at_port + len(self.channels)
-        lag_ms: Any = message.fields.get("archive_lag_ms", 0)
+        lags_ms: Any = message.fields.pop("reader_lags_ms", {})
         now_ms = self._now_ms()
-        message.fields.update(self._store.history.archives.status(now_ms, lag_ms), clock_ms=now_ms)
+        message.fields.update(self._store.history.archives.status(now_ms, lags_ms), clock_ms=now_ms)
         if message.metrics is not None:
             measured = {
                 "leases_expired_total": self._store.expired_leases,

@@ -66,7 +66,9 @@ SERIES: Final = (
     Series("wal_written_bytes_total", "counter", "Bytes of entries written to the log"),
     Series("wal_bytes", "gauge", "Bytes of committed entries since the last snapshot"),
     Series("snapshot_seconds", "histogram", "Time that writing a snapshot took"),
-    Series("archive_lag_milliseconds", "gauge", "Age of the continuous backup; 0: none has asked this node"),
+    Series(
+        "archive_lag_milliseconds", "gauge", "Lag of the archive most behind; 0: one has not asked this node"
+    ),
     Series("archives_expected", "gauge", "Continuous backups that the cluster expects"),
     Series(
         "archive_base_age_milliseconds", "gauge", "Age of the newest base, in the archive that is most late"

@@ -16,6 +16,7 @@ from raft.replication.stored_bodies import StoredBodies
 from raft.snapshot_actor_messages import EntriesData, ReadEntries
 
 MAX_READERS: Final = 4  # a further one replaces the one that has been silent longest
+MAX_LAGS: Final = 32  # the same for the readers whose lag is remembered
 ANSWER_ENTRIES: Final = 8192
 ANSWER_BYTES: Final = 1 << 20
 LIVE_SECONDS: Final = 10.0  # a reader whose copy is older does not delay a purge
@@ -35,7 +36,7 @@ class LogExports:
         self._core = core
         self._bodies = bodies
         self._readers: dict[bytes, _Reader] = {}  # the one that was heard last is last
-        self._complete_at = -inf  # of the best copy; it outlives that copy's place among the readers
+        self._complete_at: dict[bytes, float] = {}  # in the same order; it outlives a place among those
 
     def read(self, message: ReadEntries, now: float) -> EntriesData:
         self._note(message, now)
@@ -56,14 +57,16 @@ class LogExports:
         self._readers[message.reader] = _Reader(message.saved_index, complete_at)
         if len(self._readers) > MAX_READERS:
             del self._readers[next(iter(self._readers))]
-        self._complete_at = max(self._complete_at, complete_at)
-        if self._complete_at == -inf:
-            self._complete_at = now  # a reader that never completes a copy is to look late, too
+        complete_at = max(complete_at, self._complete_at.pop(message.reader, -inf))
+        # A reader that never completes a copy is to look late, too.
+        self._complete_at[message.reader] = now if complete_at == -inf else complete_at
+        if len(self._complete_at) > MAX_LAGS:
+            del self._complete_at[next(iter(self._complete_at))]
 
     def holds(self, now: float) -> list[tuple[Index, bool]]:
         """For each reader: the index behind which it needs the log, and whether it keeps up."""
         return [(each.saved_index, now - each.complete_at < LIVE_SECONDS) for each in self._readers.values()]
 
-    def lag_ms(self, now: float) -> int:
-        """How old the best copy is, at least 1. 0: there was no reader since this node started."""
-        return max(1, int(1000 * (now - self._complete_at))) if self._readers else 0
+    def lags_ms(self, now: float) -> dict[str, int]:
+        """How old each copy is, at least 1, by the name of its reader in hex."""
+        return {reader.hex(): max(1, int(1000 * (now - at))) for reader, at in self._complete_at.items()}

@@ -344,7 +344,7 @@ class ReplicationActor(Actor):
             snapshot_index=0 if snapshot is None else snapshot.index,
             snapshot_term=0 if snapshot is None else snapshot.term,
             priority=core.config.priority,
-            archive_lag_ms=self._snapshot_manager.exports.entries.lag_ms(self.now()),
+            reader_lags_ms=self._snapshot_manager.exports.entries.lags_ms(self.now()),
             **self._space.fields(),
         )
         if message.metrics is not None:

@@ -13,6 +13,7 @@ from kvstore.archive import bucket as bucket_module
 from kvstore.archive.bucket import Bucket
 from kvstore.archive.catalog import Base, LogFile, Mark
 from kvstore.archive.errors import ArchiveUnavailable
+from kvstore.archive.lineage import Lineage
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import archive_at, fill, scratch_file, upload_checked
 from kvstore.node.restore_source import read_source
@@ -141,6 +142,8 @@ def test_an_empty_object_of_a_killed_archiver_costs_no_change(serve, tmp_path, u
     objects[f"assent/{name}"] = b""
     assert founded(ADDRESS, tmp_path / "at-once", 0xBB).revision == saved
     assert Replay(root).verify() == []
+    warnings = Lineage(root).moment_of(None).warnings
+    assert [name in text for text in warnings] == ([] if upload == "merged piece" else [True])
     cluster.work()
     cluster.join().live(3)
     assert f"assent/{name}" not in objects and Replay(root).verify() == []

@@ -8,12 +8,18 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.archive.lineage import Lineage
+from kvstore.archive.policy import Policy
 from kvstore.archive.replay import Replay
+from kvstore.archive.service import Service
 from kvstore.archive.storage import Directory
+from kvstore.archive.succession import ClusterFolder
 from kvstore.client import Client, HeldByAnother, PermissionDenied
 from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.recipes import Cache, Counter, Jobs, Queue, RateLimit, ReadLock, Registry, Semaphore, WriteLock
 from tests.golden.left_cluster import WAIT_SECONDS, LeftCluster
+from tests.kvstore.archive.successors import founded
+from tests.kvstore.archive.world import records
 
 
 @pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"])
@@ -60,6 +66,25 @@ def test_what_clients_of_the_release_held_is_still_held(left: LeftCluster) -> No
         ):
             with pytest.raises(HeldByAnother):
                 one_too_many.acquire()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
+def test_the_archive_of_a_release_founds_a_cluster_and_is_continued(tmp_path: Path, version: str) -> None:
+    archive, storage = tmp_path / "archive", Directory(tmp_path / "archive")
+    revision = json.loads(Path(__file__).with_name(f"released-{version}.json").read_text())["revision"]
+    keeps_all = Policy(keep_changes=1 << 40)  # however old the files have become
+    with LeftCluster(tmp_path, version) as left, left.client("root") as one, left.client("root") as other:
+        assert founded(archive, tmp_path / "restored", 0xBB).revision == revision
+        one.put("/after", "the upgrade")
+        folder, endpoints = ClusterFolder.last_in(storage), tuple(left.endpoints)
+        Service((one, other), endpoints, folder, keeps_all, warn=print, on_base=print).once()
+    line = Lineage(storage)
+    assert line.verify() == [] and line.store_at(revision).mark.revision == revision
+    assert b"/after" in [item.key for item in records(line.store_at(None).machine)]
+    assert founded(archive, tmp_path / "again", 0xCC).revision > revision
+    if version == "0.6.0":  # nodes compact their log when they raise the cluster version
+        assert len(line.newest().catalog.spans) == 1
 
 
 @pytest.mark.full

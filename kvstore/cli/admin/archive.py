@@ -40,7 +40,7 @@ def moment_options(command: Command) -> Command:
         click.option(
             "--keep-users",
             is_flag=True,
-            help="Of an archive: also bring back the users and keys that were removed after that moment.",
+            help="Of an archive: bring back users and keys that were removed later, and skip a later login.",
         ),
         click.option(
             "--at",

@@ -88,30 +88,46 @@ def rebuilds(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def archives(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """A node knows the lag only if an archiver has spoken since the node started."""
+    """A node knows the lag of an archive only if its archiver has spoken since the node started."""
     expected = max(cluster.statuses, key=lambda status: status.applied_index).archives
-    lags = [status.archive_lag_ms / 1000 for status in cluster.statuses if status.archive_lag_ms]
-    if any(each.is_of_lost_cluster for each in expected):
-        found = "this cluster was restored from one with a continuous backup, and has none of its own yet"
-        remedy = "Start `assent snapshot schedule --continuous` again, or: `assent snapshot forget`."
-        yield CheckResult(WARNING, "archive", found, remedy)
-        return
-    if not lags and not expected:
-        if any(status.members for status in cluster.statuses):
+    if not expected:
+        if lags := [status.archive_lag_ms for status in cluster.statuses if status.archive_lag_ms]:
+            yield _lag("", min(lags))
+        elif any(status.members for status in cluster.statuses):
             yield CheckResult(OK, "archive", "no continuous backup is expected")
-        return
-    if not lags:
-        found = "a continuous backup is expected, and none has asked these nodes since they started"
-        yield CheckResult(WARNING, "archive", found, _READ_ARCHIVER + _IF_ENDED)
-    elif min(lags) > MAX_ARCHIVE_LAG_SECONDS:
-        found = f"the continuous backup is {_roughly(min(lags))} behind"
-        yield CheckResult(WARNING, "archive", found, _READ_ARCHIVER + _IF_ENDED)
-    else:
-        yield CheckResult(OK, "archive", f"the continuous backup is {min(lags):.1f} s behind")
     keys: dict[str, str] = {}
     for status in sorted(cluster.statuses, key=lambda status: -status.archive_lag_ms):  # the latest news last
         keys.update(status.archive_keys)
-    yield from (_ages(each, keys.get(digest_of(each.name).hex())) for each in expected)
+    # A user who may not operate sees no names, so only the position tells the archives apart.
+    names = [each.name for each in expected]
+    alike = [each.archives for each in cluster.statuses if [row.name for row in each.archives] == names]
+    for archive, *rows in zip(expected, *alike, strict=True):
+        name = archive.name if len(expected) > 1 else ""
+        if archive.is_of_lost_cluster:
+            yield _missed(archive.name)
+        else:
+            yield _lag(name, min((row.lag_ms for row in rows if row.lag_ms), default=0))
+            yield _ages(archive, keys.get(digest_of(archive.name).hex()))
+
+
+def _missed(name: str) -> CheckResult:
+    found = "this cluster was restored from one with a continuous backup, and has none of its own yet"
+    if name:
+        found = f"{name}: this cluster was restored from one with this archive, and has not written it yet"
+    forget = f"assent snapshot forget {name}".strip()
+    remedy = f"Start `assent snapshot schedule --continuous` again, or: `{forget}`."
+    return CheckResult(WARNING, "archive", found, remedy)
+
+
+def _lag(name: str, lag_ms: int) -> CheckResult:
+    which = f"{name}: " if name else ""
+    if not lag_ms:
+        found = "a continuous backup is expected, and none has asked these nodes since they started"
+    elif lag_ms > 1000 * MAX_ARCHIVE_LAG_SECONDS:
+        found = f"the continuous backup is {_roughly(lag_ms / 1000)} behind"
+    else:
+        return CheckResult(OK, "archive", f"{which}the continuous backup is {lag_ms / 1000:.1f} s behind")
+    return CheckResult(WARNING, "archive", which + found, _READ_ARCHIVER + _IF_ENDED)
 
 
 def _ages(archive: ExpectedArchive, key_id: str | None) -> CheckResult:

@@ -6,12 +6,13 @@ operator ends that. How far it lags is not stored here, because the archiver tel
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgpack
 
 from kvstore.protocol.archives import BASE, ExpectedArchive
+from kvstore.protocol.snapshot_requests import digest_of
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol_codes import MAX_ARCHIVES, OK, TOO_LARGE
 
@@ -28,7 +29,7 @@ class Notes(NamedTuple):
 
     every_ms: int
     began_ms: int
-    base_ms: int
+    base_ms: int  # 0: only the cluster that this one replaces has written the archive
     verified_ms: int = 0  # 0: never
 
 
@@ -60,25 +61,33 @@ class Archives:
         return _pack((OK, revision, len(names)))
 
     def await_new(self) -> None:
-        """A restored cluster needs an archive of its own, and any will do."""
-        if self.by_name:
+        """A restored cluster misses each archive until it has written it. In place of one, any will do."""
+        if len(self.by_name) == 1:
             self.by_name = {_OF_LOST_CLUSTER: next(iter(self.by_name.values()))}
+        else:
+            self.by_name = {name: notes._replace(base_ms=0) for name, notes in self.by_name.items()}
 
-    def status(self, now_ms: int, lag_ms: int) -> dict[str, object]:
-        """`lag_ms` is the age of the best archive that this node has heard of. It may be a forgotten one.
+    def status(self, now_ms: int, lags_ms: Mapping[str, int]) -> dict[str, object]:
+        """`lags_ms` has the age of each archive that this node has heard of, by the nonce of its archiver.
 
         A note from the future is as bad as an old one: it would hide a failure until its time has come.
         """
+        nonces = {name: digest_of(name).hex() for name in self.by_name}
+        # Archivers before 0.7 may use another nonce, so the best of those counts for each unheard archive.
+        other_ms = min((lag for nonce, lag in lags_ms.items() if nonce not in nonces.values()), default=0)
+        if self.forgotten_ms and now_ms - other_ms <= self.forgotten_ms:
+            other_ms = 0
         rows = [
             ExpectedArchive(
                 name,
                 notes.every_ms,
-                abs(now_ms - notes.base_ms),
+                abs(now_ms - (notes.base_ms or notes.began_ms)),
                 abs(now_ms - (notes.verified_ms or notes.began_ms)),
                 notes.verified_ms > 0,
-                name == _OF_LOST_CLUSTER,
+                is_lost := name == _OF_LOST_CLUSTER or not notes.base_ms,
+                0 if is_lost else lags_ms.get(nonces[name], other_ms),
             )
             for name, notes in sorted(self.by_name.items())
         ]
-        is_forgotten = not rows and self.forgotten_ms and now_ms - lag_ms <= self.forgotten_ms
-        return {"archives": rows, "archive_lag_ms": 0 if is_forgotten else lag_ms}
+        lags = [row.lag_ms for row in rows] or [other_ms]
+        return {"archives": rows, "archive_lag_ms": max(lags) if all(lags) else 0}

@@ -1,16 +1,29 @@
 """Each moment of an archive comes back as it was, and whatever cannot is named."""
 
+import tracemalloc
+
 import pytest
 
 from kvstore import protocol
 from kvstore.archive import stops
 from kvstore.archive.errors import DamagedArchive, NoSuchMoment, WrongArchive
 from kvstore.archive.log_file import block_of, decode_log_file, encode_log_file
-from kvstore.archive.replay import Replay
-from kvstore.archive.restore import moment_of, store_at
+from kvstore.archive.replay import Rebuilt, Replay
+from kvstore.archive.restore import moment_of, snapshot_of, store_at
 from kvstore.protocol.users import user_body, user_tag_of
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, CLUSTER_VERSION, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
+from kvstore.protocol_codes import (
+    ADD_KEY,
+    ADD_USER,
+    CLUSTER_VERSION,
+    REMOVE_KEY,
+    REMOVE_USER,
+    SET_LOGIN,
+    SET_PASSWORD,
+)
+from kvstore.state_machine.state_machine import StoreMachine
+from kvstore.watch.hub import WatchHub
 from raft.core.entries import EntryBatch
+from raft.state_machine import restore_all
 from tests.harness.bodies import raise_revision_body
 from tests.kvstore.archive.world import HOUR, World, records
 
@@ -167,6 +180,34 @@ def test_later_removals_hold_also_from_within_a_gap_and_refused_ones_do_not():
     users = moment.rebuilt.machine.users
     assert [user.name for user in users.frozen()] == ["web", "safe", "weak"]
     assert list(users.public_keys()) == [b"2" * 32]
+
+
+@pytest.mark.parametrize("keeps_users", [False, True])
+@pytest.mark.parametrize("has_root", [False, True])
+def test_a_login_that_was_switched_on_later_stays_on(has_root, keeps_users):
+    world = World()
+    world.write(*[change(ADD_USER, "root")] * has_root)
+    world.save()
+    revision = world.machine.revision
+    world.work()
+    world.write(change(SET_LOGIN, "", 1))
+    world.save()
+    moment = moment_of(Replay(world.storage), revision, keeps_users=keeps_users)
+    restored = StoreMachine(WatchHub(1))
+    restore_all(restored, snapshot_of(moment.rebuilt, b"")[1])
+    assert restored.users.must_log_in != keeps_users and "login" in moment.warnings[0]
+
+
+def test_a_snapshot_of_a_moment_is_not_held_in_memory():
+    world, size_bytes = World(), 32 << 20
+    world.write(*(protocol.put_body(0, 0, 0, b"/%d" % key, bytes(size_bytes >> 7)) for key in range(128)))
+    tracemalloc.start()
+    try:
+        meta, content = snapshot_of(Rebuilt(world.machine, world.cluster_id, 1), b"")
+        assert sum(map(len, content)) == meta.size_bytes > size_bytes
+        assert tracemalloc.get_traced_memory()[1] < size_bytes / 2
+    finally:
+        tracemalloc.stop()
 
 
 def test_the_newest_revision_has_what_came_after_it_without_a_revision():

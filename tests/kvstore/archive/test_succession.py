@@ -22,7 +22,7 @@ from kvstore.key_files import write_encryption_key
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
 from kvstore.protocol.users import user_body
-from kvstore.protocol_codes import ADD_USER, REMOVE_USER
+from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_USER
 from tests.harness.bodies import confirm_users_body
 from tests.kvstore.archive.successors import Cluster, founded
 from tests.kvstore.archive.world import HOUR, records
@@ -253,6 +253,24 @@ def test_a_moment_of_a_lost_cluster_lacks_the_users_that_its_successor_removed(s
     for when in (first.machine.revision + 1, time_of(first.now_ms + 30_000)):
         with pytest.raises(NoSuchMoment, match="the next one begins"):
             line.store_at(when)
+
+
+def test_users_that_a_successor_never_had_do_not_count_as_removed(site, tmp_path):
+    first = site.first()
+    first.write(*(user_body(0, 0, 0, ADD_USER, name) for name in ("leaked", "web")))
+    too_early = backup_of(first.live(), tmp_path / "backup")
+    first.work()
+    first.write(*(user_body(0, 0, 0, ADD_USER, name) for name in ("between", "gone")))
+    first.write(user_body(0, 0, 0, ADD_KEY, "web", b"new", b"1" * 32))
+    revision = first.live().machine.revision
+    first.work()
+    first.write(user_body(0, 0, 0, REMOVE_USER, "gone"))
+    second = site.after(first.live(), too_early).join()
+    second.write(user_body(0, 0, 0, REMOVE_USER, "leaked"))
+    second.live()
+    moment = Lineage(site.root).moment_of(revision)
+    assert (moment.removed, moment.added) == (["leaked", "gone"], []) and "went back" in moment.warnings[0]
+    assert [user.name for user in moment.rebuilt.machine.users.frozen()] == ["web", "between"]
 
 
 def test_each_restore_needs_a_confirmation_of_its_own(site, tmp_path):

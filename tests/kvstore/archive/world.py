@@ -60,6 +60,9 @@ class MemoryStorage:
     def sizes(self):
         return {name: len(data) for name, data in self.files.items()}
 
+    def unfinished(self):
+        return []
+
     def folders(self):
         return set()
 

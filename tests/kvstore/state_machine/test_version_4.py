@@ -7,6 +7,7 @@ import pytest
 from kvstore import protocol
 from kvstore import protocol_codes as codes
 from kvstore.protocol import archives, history, leases
+from kvstore.protocol.snapshot_requests import digest_of
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.compaction_policy import Compactor, HistoryPolicy
@@ -201,8 +202,10 @@ def test_after_a_restore_a_kept_path_does_not_answer_for_the_revisions_of_the_lo
 # ---------------------------------------------------------------- archives
 
 
-def expected(log, now_ms=DATE_MS, lag_ms=0):
-    status = log.machine.history.archives.status(now_ms, lag_ms)
+def expected(log, now_ms=DATE_MS, lag_ms=0, **lags_ms):
+    """`lag_ms` is that of an archiver whose nonce does not come from the name of its archive."""
+    told = {digest_of(name).hex(): lag for name, lag in ({"other": lag_ms} | lags_ms).items() if lag}
+    status = log.machine.history.archives.status(now_ms, told)
     return status["archives"], status["archive_lag_ms"]
 
 
@@ -212,15 +215,38 @@ def test_an_archive_is_expected_until_it_is_forgotten_and_then_its_lag_is_gone_t
     log.apply(note_body(0, 0, 0, "a", archives.BASE, 500, 9000), history.time_body(DATE_MS + 1000))
     log.apply(note_body(0, 0, 0, "a", archives.VERIFIED, 0, 0))
     log.wait(1)
-    assert expected(log, DATE_MS + 3000, 2500) == ([("a", 9000, 3500, 2000, True, False)], 2500)
+    assert expected(log, DATE_MS + 3000, 2500) == ([("a", 9000, 3500, 2000, True, False, 2500)], 2500)
     assert [each[2] for each in log.apply(*(forget_body(0, 0, 0, name) for name in "ba"))] == [0, 1]
     assert expected(log, DATE_MS + 3000, 2500) == ([], 0)
     assert expected(log, DATE_MS + 3000, 1500) == ([], 1500), "an archiver of 0.3 has spoken since"
 
 
-def test_a_restored_cluster_expects_any_new_archive_in_place_of_the_old_ones():
+@pytest.mark.parametrize(
+    ("told", "lags", "shown"),
+    [({"a": 5, "b": 900}, [5, 900], 900), ({"a": 5}, [5, 0], 0), ({"b": 900, "lag_ms": 7}, [7, 900], 900)],
+)
+def test_one_archive_does_not_hide_the_lag_of_another(told, lags, shown):
     log = Led()
     log.apply(*(note_body(0, 0, 0, name, archives.BASE, 0, 9) for name in "ab"))
+    rows, lag_ms = expected(log, **told)
+    assert ([row.lag_ms for row in rows], lag_ms) == (lags, shown)
+
+
+def test_a_restored_cluster_misses_each_of_several_archives_until_it_is_written_or_forgotten():
+    log = Led()
+    log.apply(*(note_body(0, 0, 0, name, archives.BASE, 0, 9) for name in "abc"))
+    for revision in (1_000_000, 2_000_000):
+        log.machine.await_raise()
+        log.apply(leases.raise_restored_body(revision), note_body(0, 0, 0, "a", archives.BASE, 0, 9))
+        rows, lag_ms = expected(log, a=5)
+        assert [row.name for row in rows if row.is_of_lost_cluster] == ["b", "c"] and lag_ms == 0
+    log.apply(note_body(0, 0, 0, "b", archives.BASE, 0, 9), forget_body(0, 0, 0, "c"))
+    assert expected(log, a=5, b=6)[1] == 6
+
+
+def test_a_restored_cluster_expects_any_new_archive_in_place_of_the_only_one():
+    log = Led()
+    log.apply(note_body(0, 0, 0, "a", archives.BASE, 0, 9))
     log.machine.await_raise()
     log.apply(leases.raise_restored_body(1_000_000))
     assert [each.is_of_lost_cluster for each in expected(log)[0]] == [True]

@@ -5,7 +5,7 @@ import pytest
 from raft.core.entries import EntryBatch, SnapshotMeta
 from raft.core.messages import AppendEntries
 from raft.replication import log_export
-from raft.replication.log_export import LIVE_SECONDS, MAX_READERS
+from raft.replication.log_export import LIVE_SECONDS, MAX_LAGS, MAX_READERS
 from raft.snapshot_actor_messages import ReadEntries, SnapshotSlice
 from tests.raft.core.network import drain, entries_of
 from tests.raft.replication.keeper_bench import Bench
@@ -106,14 +106,18 @@ def test_a_purge_that_was_held_back_is_finished_although_nobody_asks_again():
     assert bench.core.log.snapshot_index == 10
 
 
-def test_the_lag_is_that_of_the_best_copy_and_grows_in_silence():
+def test_each_copy_has_a_lag_of_its_own_that_grows_in_silence():
     bench = Bench()
     exports = bench.keeper.exports.entries
-    assert exports.lag_ms(0) == 0
+    assert exports.lags_ms(0) == {}
     ask(bench, age_ms=0)
-    assert exports.lag_ms(7) == 7000, "a reader that never saves anything is late"
+    assert exports.lags_ms(7) == {b"a".hex(): 7000}, "a reader that never saves anything is late"
     bench.now = 100
     ask(bench, age_ms=2000)
     for number in range(2 * MAX_READERS):
         ask(bench, age_ms=50_000, reader=b"%d" % number)
-    assert exports.lag_ms(101) == 3000 and len(exports.holds(101)) == MAX_READERS
+    assert [*exports.lags_ms(101).values()] == [3000] + 2 * MAX_READERS * [51_000]
+    assert len(exports.holds(101)) == MAX_READERS
+    for number in range(2 * MAX_LAGS):
+        ask(bench, reader=b"%d" % number)
+    assert len(exports.lags_ms(101)) == MAX_LAGS

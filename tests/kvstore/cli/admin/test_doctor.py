@@ -339,8 +339,23 @@ SOUND = ExpectedArchive("/archive", HOUR_MS, HOUR_MS, 24 * HOUR_MS, True, False)
     ],
 )
 def test_an_expected_archive_is_missed_and_its_ages_are_shown(lag_ms, archive, results, said):
-    found, text = lines("archive", seen(1, rules=4, archive_lag_ms=lag_ms, archives=(archive,)))
+    found, text = lines("archive", seen(1, rules=4, archives=(archive._replace(lag_ms=lag_ms),)))
     assert found == results and said in text
+
+
+@pytest.mark.parametrize(
+    ("far", "said"),
+    [
+        (SOUND._replace(lag_ms=120_000), "/far: the continuous backup is 2 minutes behind"),
+        (SOUND, "/far: a continuous backup is expected"),
+        (SOUND._replace(is_of_lost_cluster=True), "snapshot forget /far"),
+    ],
+)
+def test_a_sound_archive_does_not_hide_one_that_has_stopped(far, said):
+    rows = SOUND._replace(lag_ms=900), far._replace(name="/far")
+    restarted = tuple(row._replace(lag_ms=0) for row in rows)
+    found, text = lines("archive", seen(1, rules=4, archives=restarted), seen(2, rules=4, archives=rows))
+    assert found == {WARNING} and said in text and "/archive: the continuous backup is 0.9 s" in text
 
 
 @pytest.mark.parametrize(("key_id", "said"), [("", "; not encrypted"), ("ab" * 8, f"the key {'ab' * 8}")])
