@@ -372,6 +372,21 @@ def test_an_archiver_that_saves_nothing_of_use_ends(running, prefix):
         running.service.run(0.2)
 
 
+def test_a_base_waits_for_its_log_and_not_for_the_next_round(running):
+    running.storage.write_every_seconds = HOUR
+    save_snapshot, upload, saved = running.save_snapshot, running.storage.upload, []
+    running.save_snapshot = lambda file, timeout_seconds: (running.work(), save_snapshot(file, 1))[1]
+    running.storage.upload = lambda *given: (saved.append(running.catalog.last_index), upload(*given))
+
+    def end_with_a_base():
+        if running.catalog.bases:
+            raise EOFError
+
+    with pytest.raises(EOFError):
+        running.service.run(30, end_with_a_base)
+    assert saved == [running.catalog.bases[0].log_index]
+
+
 @pytest.mark.full
 def test_an_archiver_that_is_stuck_in_a_call_ends(running, monkeypatch):
     monkeypatch.setattr(service, "END_SECONDS", 0)
