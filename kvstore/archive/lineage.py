@@ -81,7 +81,7 @@ class Lineage:
 
     def __init__(self, root: Storage, tell: Callable[[str], None] = lambda _: None) -> None:
         self.root = root
-        self.noted = _read_newest(root)  # before the folders, which must therefore have its base
+        self.noted = read_newest(root)  # before the folders, which must therefore have its base
         folders = sorted(filter(_CLUSTER_ID.fullmatch, {*root.folders(), self.noted or ""}))
         parts = (Part(root, folder, tell) for folder in ("", *folders))
         self.parts = [part for part in parts if part.record or part.catalog.last_index]
@@ -201,7 +201,7 @@ def _checked(part: Part, rebuilt: Rebuilt) -> Rebuilt:
     return rebuilt
 
 
-def _read_newest(root: Storage) -> str | None:
+def read_newest(root: Storage) -> str | None:
     """Returns None if there is no such file, and an empty text if it is damaged."""
     try:
         text = root.read(NEWEST_NAME).decode(errors="replace").strip()

@@ -13,7 +13,7 @@ from typing import Final
 
 from kvstore.archive.encrypted_storage import with_key
 from kvstore.archive.errors import DamagedArchive, FileMissing
-from kvstore.archive.lineage import Lineage, Part
+from kvstore.archive.lineage import Lineage, Part, read_newest
 from kvstore.archive.storage import S3, Storage, archive_at, etcd_database_in
 from kvstore.backup.bbolt import DamagedTree
 from kvstore.backup.encryption import (
@@ -49,6 +49,23 @@ def read_source(address: str, key_file: Path | None, *, tries_files: bool = Fals
         return _of_lineage(Lineage(with_key(storage, key)), tries_files)
     except READ_ERRORS as error:
         return Source("unreadable", str(error))
+
+
+def noted_successors(address: str, key_file: Path | None) -> dict[str, str]:
+    """Returns the cluster that a bucket notes as its newest, by each predecessor. Returns none on a failure.
+
+    This takes three small files, while read_source() makes over twenty calls.
+    """
+    if not address.startswith(S3):
+        return {}
+    from kvstore.archive.bucket import Bucket
+
+    try:
+        root = with_key(Bucket(address, is_patient=False), located(address, key_file)[1])
+        newest = read_newest(root)
+        return dict.fromkeys(Part(root, newest, lambda _: None).replaced, newest) if newest else {}
+    except READ_ERRORS:
+        return {}
 
 
 def located(address: str, key_file: Path | None) -> tuple[Path | str, EncryptionKey | None]:

@@ -1,4 +1,4 @@
-"""Three real nodes with `--restore-from` lose all their disks, twice, beside a running archiver."""
+"""Three real nodes with `--restore-from` lose all their disks, and get old ones back."""
 
 import shutil
 
@@ -20,10 +20,11 @@ class RestoringCluster(KeyedCluster):
         seeds = ",".join(where.removeprefix("tcp://") for where in self.peer_endpoints.values())
         return {"--seeds": seeds, "--founders": ",".join(self.names), "--restore-from": str(self.source)}
 
-    def begin_again(self, source, *, loses_disks):
+    def begin_again(self, source, *, loses_disks, is_running=True):
         self.source, self.arguments = source, ["--keys", str(self.file), "--allow-empty-source"]
         for name in self.names:
-            self.kill(name)
+            if is_running:
+                self.kill(name)
             if loses_disks:
                 shutil.rmtree(self.data_directory(name))
         for name in self.names:
@@ -75,3 +76,47 @@ def test_all_is_lost_means_start_the_nodes(tmp_path):
         told = assent.run("doctor", expect=None).stdout
         assert "assent user confirm" in told and "was restored to its state of 2" in told
         assert [assent.json("user", "confirm")["confirmed"] for _ in range(2)] == [True, False]
+
+
+def test_a_file_that_was_not_restored_is_named_and_old_disks_return_only_through_a_raise(tmp_path):
+    backup = tmp_path / "backup"
+    with RestoringCluster(tmp_path / "nodes") as cluster, Commands(cluster) as assent:
+
+        def put(value):
+            with cluster.client() as client:
+                return client.put("/key", value).revision
+
+        def told():
+            return [str(cluster.status(name)) for name in cluster.names]
+
+        put("rehearsed")
+        assent.run("snapshot", "save", backup)
+        put("old")
+        assent.run("snapshot", "save", tmp_path / "later")
+        for name in cluster.names:
+            cluster.kill(name)
+            cluster.data_directory(name).rename(tmp_path / name)
+            (mount_point := tmp_path / f"below-{name}").mkdir()
+            cluster.data_directory(name).symlink_to(mount_point)
+        cluster.begin_again(backup, loses_disks=False, is_running=False)
+        token = put("restored")
+
+        cluster.begin_again(tmp_path / "later", loses_disks=False)
+        cluster.wait_for(
+            "the alarm", lambda: all("an earlier state" in each for each in told()), WAIT_SECONDS
+        )
+
+        for name in cluster.names:
+            (link := tmp_path / "link").symlink_to(tmp_path / name)
+            link.replace(cluster.data_directory(name))  # in one step, as a mount
+        cluster.wait_for("all wait", lambda: all("cluster recover" in each for each in told()), WAIT_SECONDS)
+
+        for name in cluster.names:
+            cluster.kill(name)
+        first, *others = cluster.names
+        assent.run("cluster", "recover", tmp_path / first, "--yes")
+        for name in others:
+            cluster.data_directory(name).unlink()
+        cluster.begin_again(backup, loses_disks=False, is_running=False)
+        with cluster.client() as client:
+            assert client.get("/key").value == b"old" and put("again") > token

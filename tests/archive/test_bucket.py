@@ -14,11 +14,16 @@ from kvstore.archive.bucket import Bucket
 from kvstore.archive.catalog import Base, LogFile, Mark
 from kvstore.archive.errors import ArchiveUnavailable
 from kvstore.archive.lineage import Lineage
+from kvstore.archive.owner import Owner, Record, write_record
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import archive_at, fill, scratch_file, upload_checked
+from kvstore.node import restore_source
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
+from kvstore.node.seeded.successor_watch import SuccessorWatch
+from kvstore.node.source_watch import Source
 from tests.archive.small_s3 import BUCKET, of_strangers, small_s3
+from tests.harness.waiting import wait_for
 from tests.kvstore.archive.successors import Cluster, founded
 
 ADDRESS = f"s3://{BUCKET}/assent"
@@ -53,6 +58,18 @@ def test_a_scratch_file_is_stored_whole_where_all_who_open_it_share_its_offset(s
         fill(file, [b"content"])
         upload_checked(Bucket(ADDRESS), "name", file)
     assert objects == {"assent/name": b"content"}
+
+
+def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch):
+    old, new, may_list = f"{7:016x}", f"{8:016x}", threading.Event()
+    serve(objects={"assent/newest": new.encode()})
+    write_record(Bucket(ADDRESS).below(new), Record(Owner(new, 1), 1, (old,)))
+    monkeypatch.setattr(restore_source, "read_source", lambda *_: may_list.wait(60) and Source("unreadable"))
+    watch = SuccessorWatch(SimpleNamespace(restore_from=ADDRESS, encryption_key=None))
+    try:
+        wait_for(lambda: watch.successor_of(7, False) == new)
+    finally:
+        may_list.set()
 
 
 def test_only_the_head_of_an_object_is_read(serve):

@@ -16,7 +16,7 @@ from kvstore.node.config.settings import NodeSettings
 
 log = logging.getLogger("assent.seeds")
 
-START_SECONDS: Final = 15.0  # for which a start waits for the answer, which takes a dozen calls to a bucket
+START_SECONDS: Final = 10.0  # for which a start waits for the answer
 AGAIN_SECONDS: Final = 10.0
 
 
@@ -46,10 +46,14 @@ class SuccessorWatch:
     def _read_if_due(self) -> None:
         if time.monotonic() < self._again_at or (self._reader is not None and self._reader.is_alive()):
             return
-        from kvstore.node.restore_source import read_source  # slow to load
+        from kvstore.node.restore_source import noted_successors, read_source  # slow to load
+
+        where = self._settings.restore_from, self._settings.encryption_key
 
         def read() -> None:
-            source = read_source(self._settings.restore_from, self._settings.encryption_key)
+            if not self._has_answered:  # a slow bucket may not tell the rest in time
+                self._successors |= noted_successors(*where)
+            source = read_source(*where)
             if source.kind in ("archive", "backup"):  # an empty folder may be a mount point
                 found = {each: source.successor_of(each) for each in source.replaced}
                 self._successors = {old: new for old, new in found.items() if new not in ("", old)}
