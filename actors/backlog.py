@@ -30,8 +30,8 @@ _GROWTH_BYTES: Final = 1 << 20
 _FORGIVEN_BYTES_PER_SECOND: Final = 16 << 10
 _FRAME_MEMORY_BYTES: Final = 128  # what libzmq needs for a waiting frame beside its content, roughly
 _FLOOD_FRAMES: Final = 256  # read between two looks: those that wait are probably of the same size
-# Nodes send each other heartbeats all the time. Older connections of the peer port therefore wake the thread
-# only once in this time, unless the process grows.
+# Nodes send each other heartbeats all the time. Older connections of the peer port therefore do not wake the
+# thread until the process grows, which it checks once in this time.
 _REST_SECONDS: Final = 1.0
 _KEEN_SECONDS: Final = 5.0
 
@@ -174,27 +174,26 @@ class BacklogWatch:
 
     def _serve(self) -> None:
         """Runs in the thread."""
-        least_bytes, rests_until = self._resident_bytes(), 0.0
+        least_bytes = self._resident_bytes()
         while True:
-            timeout_seconds = max(0.0, rests_until - time.monotonic()) if self._resting else None
-            numbers = {number for number, _ in self._arrivals.poll(timeout_seconds, 1 << 12)}
+            arrivals = self._arrivals.poll(_REST_SECONDS if self._resting else None, 1 << 12)
+            numbers = {number for number, _ in arrivals}
             if self._ending in numbers:
                 return
             self._stirred |= numbers
             resident_bytes, now = self._resident_bytes(), time.monotonic()
-            has_grown = resident_bytes >= least_bytes + _GROWTH_BYTES
-            least_bytes = resident_bytes if has_grown else min(least_bytes, resident_bytes)
-            if has_grown or now >= rests_until:
-                rests_until = now + _REST_SECONDS
+            if resident_bytes >= least_bytes + _GROWTH_BYTES:
+                least_bytes = resident_bytes
                 self._stirred |= self._resting
                 while self._resting:
                     if (number := self._resting.pop()) in self._open:
                         self._listen_to(number)
-            if has_grown:
                 self._look(now)
             else:
+                least_bytes = min(least_bytes, resident_bytes)
                 self._rest(numbers, now)
-            time.sleep(_PAUSE_SECONDS)
+            if numbers:
+                time.sleep(_PAUSE_SECONDS)
 
     def _rest(self, numbers: set[int], now: float) -> None:
         for number in numbers:

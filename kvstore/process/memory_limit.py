@@ -7,6 +7,8 @@ as free, because the system gives it up first.
 
 from __future__ import annotations
 
+import os
+import re
 import resource
 from collections.abc import Iterator
 from contextlib import suppress
@@ -16,6 +18,7 @@ from typing import Final, NamedTuple
 import psutil
 
 _NO_LIMIT: Final = 1 << 60  # the first version of control groups has a number for that
+_ABOVE: Final = "hierarchical_memory_limit"
 
 
 class Memory(NamedTuple):
@@ -65,7 +68,7 @@ class MemoryGauge:
         self._spared_bytes = spared_bytes
         self._allowed_bytes = allowed_bytes
         self._groups = list(_groups(root))
-        self._zfs_figures = root / "proc/spl/kstat/zfs/arcstats"
+        self._zfs_figures = str(root / "proc/spl/kstat/zfs/arcstats")
         self._process = psutil.Process()
         self._last = Memory(0, _NO_LIMIT)
 
@@ -94,7 +97,7 @@ def is_kept_in_memory(directory: str) -> bool:
     return nearest is not None and nearest.fstype in ("tmpfs", "ramfs")
 
 
-def _groups(root: Path) -> Iterator[tuple[Path, _Layout, bool]]:
+def _groups(root: Path) -> Iterator[tuple[str, _Layout, bool]]:
     """The group of this process, and all above it. A container may see its own group as the top.
 
     The last item tells whether a group is the top."""
@@ -109,38 +112,48 @@ def _groups(root: Path) -> Iterator[tuple[Path, _Layout, bool]]:
             for directory in (root / layout.mount / each for each in (group, *group.parents)):
                 with suppress(OSError):
                     if (directory / layout.limits[0]).exists():
-                        yield directory, layout, directory == root / layout.mount
+                        yield str(directory), layout, directory == root / layout.mount
 
 
-def _free_and_limit(directory: Path, layout: _Layout, is_top: bool) -> tuple[int, int] | None:
+def _free_and_limit(directory: str, layout: _Layout, is_top: bool) -> tuple[int, int] | None:
     """Returns None for a group without a limit."""
     try:
-        texts = [(directory / name).read_text().strip() for name in layout.limits]
+        texts = [_text(f"{directory}/{name}").strip() for name in layout.limits]
         limit = min([_NO_LIMIT, *(int(text) for text in texts if text != "max")])
-        figures = _figures(directory / "memory.stat") if limit < _NO_LIMIT or is_top else {}
+        figures = _text(f"{directory}/memory.stat") if limit < _NO_LIMIT or is_top else ""
         # The first version tells the limits of the groups above, which a container cannot see.
-        limit = min(limit, figures.get("hierarchical_memory_limit", _NO_LIMIT))
+        limit = min(limit, _figure(figures, _ABOVE, _NO_LIMIT))
         if limit >= _NO_LIMIT:
             return None
-        used = int((directory / layout.usage).read_text())
-        used -= sum(figures.get(name, 0) for name in layout.caches)
-        if layout.kernel_cache and (directory / layout.kernel_cache).exists():
-            used -= int((directory / layout.kernel_cache).read_text())
+        used = int(_text(f"{directory}/{layout.usage}"))
+        used -= sum(_figure(figures, name) for name in layout.caches)
+        if layout.kernel_cache:
+            with suppress(FileNotFoundError):
+                used -= int(_text(f"{directory}/{layout.kernel_cache}"))
         return limit - max(0, used), limit
     except (FileNotFoundError, PermissionError, ValueError):
         return None  # the group is gone, or a sandbox shows only a part of it
 
 
-def _zfs_cache(file: Path) -> int:
+def _zfs_cache(file: str) -> int:
     """Returns how much ZFS would give up. Linux does not count that as available."""
     try:
-        figures = _figures(file)
+        figures = _text(file)
     except (FileNotFoundError, PermissionError):
         return 0
-    return max(0, figures.get("size", 0) - figures.get("c_min", 0))
+    return max(0, _figure(figures, "size") - _figure(figures, "c_min"))
 
 
-def _figures(file: Path) -> dict[str, int]:
-    """Reads the lines that begin with a name and end with a number."""
-    lines = (line.split() for line in file.read_text().splitlines())
-    return {words[0]: int(words[-1]) for words in lines if words and words[-1].isdecimal()}
+def _text(file: str) -> str:
+    """Reads without a file object, which costs more than the reading. An idle node does this each second."""
+    descriptor = os.open(file, os.O_RDONLY)
+    try:
+        return b"".join(iter(lambda: os.read(descriptor, 1 << 14), b"")).decode()
+    finally:
+        os.close(descriptor)
+
+
+def _figure(text: str, name: str, default: int = 0) -> int:
+    """Returns the number at the end of the line that begins with this name."""
+    found = re.search(rf"\n{name} (?:.* )?(\d+)$", "\n" + text, re.MULTILINE)
+    return int(found[1]) if found else default

@@ -361,8 +361,14 @@ class Gossip:
         self._raise_version()
 
     def _compare_clocks(self, nodes: list[str]) -> None:
-        if self._clocks is not None and nodes:
-            self._tell(nodes, self._clocks.question())
+        if self._clocks is None:
+            return
+        question, known = self._clocks.question(), self.version.known
+        if older := [node for node in nodes if known.get(node) != CLUSTER_VERSION]:
+            self._tell(older, question)
+        for node in nodes:
+            if node not in older:  # it shares the frame of the announcement, which saves an idle node a turn
+                self._send(node, question)
 
     def _clock_offsets_ms(self) -> dict[str, int]:
         return {} if self._clocks is None else self._clocks.offsets_ms()
