@@ -146,15 +146,15 @@ class Port:
 
     def _take_message(self, first: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
         """Takes the last two parts of a frame from another node or process. Returns their bytes."""
-        has_head = self.has_head and part.more
-        if has_head:
+        head_bytes = 0
+        if self.has_head and part.more:
             first, part = part.bytes, self.socket.recv(DONTWAIT, copy=False)
-        size_bytes = len(part) + (len(first) + self._part_bytes if has_head else 0)
-        if part.more or has_head != self.has_head:
+            head_bytes = len(first) + self._part_bytes
+        if part.more or (self.has_head and not head_bytes):
             counters.report(self.wrong_parts, f"port={self.name}")
-            return size_bytes + sockets.skip_parts(self.socket, part.more)
-        taken.append((first, part.bytes))
-        return size_bytes
+            return head_bytes + len(part) + sockets.skip_parts(self.socket, part.more)
+        taken.append((first, payload := part.bytes))
+        return head_bytes + len(payload)
 
     def _take_request(self, routing_id: bytes, part: zmq.Frame, taken: Frames, counters: Counters) -> int:
         """Takes the frame of a client. Returns its bytes."""

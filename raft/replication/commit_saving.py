@@ -31,9 +31,11 @@ class CommitSaving:
     def look(self, now: Callable[[], float]) -> None:
         """To be called at the end of each turn."""
         core = self._core
-        if self.due_at != inf and core.saved_commit_index >= self._index:
+        if self.due_at != inf:
+            if core.saved_commit_index < self._index:
+                return
             self.due_at = inf
-        if self.due_at == inf and core.commit_index > max(self._index, core.saved_commit_index):
+        if core.commit_index > self._index and core.commit_index > core.saved_commit_index:
             self._index, self.due_at = core.commit_index, now() + SAVE_SECONDS
 
     def save(self) -> None:
