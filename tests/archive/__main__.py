@@ -1,5 +1,6 @@
 """Destroys clusters and restores them from their archives: `python -m tests.archive --disasters 50`.
 
+Each story with `--stories N` also draws copied disks, old volumes that return, and a second archive.
 With `--weed PROGRAM` the archives lie in SeaweedFS, which is killed and slowed meanwhile.
 """
 
@@ -17,6 +18,7 @@ from statistics import median
 from tests.archive.commands import Commands
 from tests.archive.disaster import disaster
 from tests.archive.small_s3 import BUCKET
+from tests.archive.two_pasts import two_pasts
 from tests.harness.encrypted_cluster import KeyedCluster
 
 OUTAGE_SECONDS = 2  # the server is gone this long, and the archiver then lives this long
@@ -62,11 +64,16 @@ def with_server(server, number):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--disasters", type=int, default=50)
+    parser.add_argument("--stories", type=int, default=0)
     parser.add_argument("--seed", type=int, default=random.randrange(10**6))
     parser.add_argument("--weed", type=Path, help="the program of SeaweedFS")
     arguments = parser.parse_args()
     directory, outcomes = Path(tempfile.mkdtemp(prefix="assent-disasters-")), []
     print(f"seed {arguments.seed}; after a failure, the logs stay in {directory}", flush=True)
+    for number in range(arguments.stories):
+        told = two_pasts(directory / "story", random.Random(arguments.seed + number))
+        print(f"seed {arguments.seed + number}: {told}", flush=True)
+        shutil.rmtree(directory / "story")
     with ExitStack() as stack:
         server = None
         if arguments.weed:
@@ -81,6 +88,8 @@ def main():
             print(f"{number + 1:3}: {outcomes[-1]}", flush=True)
             shutil.rmtree(directory / str(number))
     shutil.rmtree(directory)
+    if not outcomes:
+        return 0
     lost, kind = [outcome.lost_seconds for outcome in outcomes], "S3" if server else "directory"
     print(
         f"all restores are right. Writes lost, {kind}: median {median(lost):.2f} s, at most {max(lost):.2f} s"

@@ -67,9 +67,10 @@ campaign-forming: $(VENV)/.test
 campaign-endurance: $(VENV)/.test
 	$(BIN)/python -m tests.endurance --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED)) $(if $(PLANT),--plant)
 
-## [DISASTERS=50] Destroy a cluster under load and restore it from its archive; 20 s each
+## [DISASTERS=50] [STORIES=20] Destroy a cluster under load and restore it from its archive, 20 s each;
+## each story of a minute draws copied disks, old volumes that return, and a second archive
 campaign-disasters: $(VENV)/.test
-	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50)
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50) --stories $(or $(STORIES),20)
 
 ## [DISASTERS=9] The same with a real S3 server that is killed and slowed; needs micromamba
 campaign-s3: $(VENV)/.test $(VENV)/seaweed/bin/weed
