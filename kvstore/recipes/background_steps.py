@@ -163,7 +163,10 @@ class OffLoop(FaceStep):
 
 
 class CallBack(FaceStep):
-    """A step: calls a function of the program, and returns its result. Exceptions are logged."""
+    """A step: calls a function of the program, and returns its result.
+
+    Whatever the function raises is logged. Only Ctrl-C and the end of this very task pass.
+    """
 
     __slots__ = ("arguments", "function", "name")
 
@@ -175,14 +178,28 @@ class CallBack(FaceStep):
     def block(self) -> object:
         try:
             return not_awaited(self.function(*self.arguments))
-        except (Exception, SystemExit):
+        except BaseException as error:
+            if is_ctrl_c(error):
+                raise
             log_callback(self.name)
             return None
 
     async def wait(self) -> object:
+        task = asyncio.current_task()
+        assert task is not None, "steps are awaited in a task"
+        cancellations = task.cancelling()
         try:
             result = self.function(*self.arguments)
             return await result if isinstance(result, Awaitable) else result
-        except (Exception, SystemExit):
+        except BaseException as error:
+            is_cancelled = isinstance(error, asyncio.CancelledError) and task.cancelling() > cancellations
+            is_collected = asyncio.current_task(task.get_loop()) is not task
+            if is_cancelled or is_collected or is_ctrl_c(error):
+                raise
             log_callback(self.name)
             return None
+
+
+def is_ctrl_c(error: BaseException) -> bool:
+    """Signals reach only the main thread. Anywhere else, the program's own code has raised this."""
+    return isinstance(error, KeyboardInterrupt) and threading.current_thread() is threading.main_thread()

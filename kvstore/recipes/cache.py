@@ -4,7 +4,8 @@ May know: reads, watches, steps, and its file. It uses no keys of its own.
 
 The copy begins with a linearizable read, and continues with a watch from the next revision on. So it misses
 nothing, and never goes back. If the watch ends because its history was compacted, everything is read again,
-and only the differences are reported.
+and only the differences are reported. The same happens if a node that the client connects to anew has another
+history: see cache_proof.py. No change is applied until that is known.
 
 An outage leaves the copy readable. But if the nodes that answer are of another store, as after a restore, the
 copy has values that exist no more, and the client will never follow that store. Then reading raises.
@@ -13,7 +14,7 @@ copy has values that exist no more, and the client will never follow that store.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -34,8 +35,10 @@ from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.results import Event, KeyValue, WatchBatch
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
-from kvstore.recipes.background_steps import Background, Bell, CallBack, Next, OffLoop
+from kvstore.recipes.background_steps import Background, Bell, Next, OffLoop
 from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State, why_older
+from kvstore.recipes.cache_proof import Proof
+from kvstore.recipes.callback_queue import CallbackQueue
 from kvstore.recipes.recipe_base import Do, Recipe, is_awaited
 from kvstore.recipes.uwsgi_master import is_uwsgi_master
 
@@ -74,7 +77,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     After a restore of the cluster, reading raises ClusterMismatch: make a new client and a new cache.
 
     `on_change` is called with each Changed, one after the other, and first for what is there at the start.
-    Exceptions that it raises are logged.
+    Whatever it raises is logged. It cannot wait for its own cache.
 
     With a `file`, the cache keeps its last state there, and starts from it if the cluster does not answer.
     It keeps that state, and warns, if the cluster comes back empty or older.
@@ -99,13 +102,17 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._client: Any = client
         self._prefix = kv.to_bytes(path, "path") if prefix else tree_path(path) + b"/"
         self._unchecked = b"" if prefix else client.lowlevel.unchecked(path)  # until the first read
-        self._on_change = on_change
+        self._callbacks = CallbackQueue(on_change)
         self._is_listened_to = on_change is not None  # so the program may never read it
         self._file = None if file is None else CacheFile(file, client.lowlevel.path, self._prefix)
         self._copy: Items | None = None  # None until start()
         self._revision = 0
         self._filed: State | None = None  # what the file had at the start, until the cluster has answered
         self._is_outdated = False  # changes are missing, so everything has to be read again
+        self._proof = Proof(self._prefix)
+        self._greeting: object = None  # the client's last one at which the copy was of the store's history
+        self._loss = ""  # how the store has shown another history, until everything is read again
+        self._starting_in = 0  # the process whose start() is under way: nothing follows there yet
         self._fresh_at = float("-inf")  # at this time, the copy had all changes
         self._warned_of: float | None = None  # the last `_fresh_at` that the log has called stale
         self._asked: tuple[float, int] | None = None  # (time of a check, the cluster's revision then)
@@ -127,24 +134,34 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _items(self) -> Items:
         if self._copy is None:
             raise RuntimeError("this cache is empty until start() has read the keys")
-        if self._end is None and not (self._is_for_workers and is_uwsgi_master()):
-            if self._following.has_lost_its_loop():
-                self._warn_if_stale()
-            self._following.ensure()  # restarts in a forked child, and in another event loop
-            if self._awaited_by != os.getpid():
-                self._await_own_read()
+        self._look()
         if self._void is not None:
             raise self._void.with_traceback(None)
         return self._copy
 
+    def _look(self) -> None:
+        """Each look of the program restarts the following in a forked child, and in another event loop."""
+        if self._copy is None or self._end is not None or (self._starting_in and self._is_starting()):
+            return
+        if not (self._is_for_workers and is_uwsgi_master()):
+            if self._following.has_lost_its_loop():
+                self._warn_if_stale()
+            self._following.ensure()
+            if self._awaited_by != os.getpid():
+                self._await_own_read()
+
+    def _is_starting(self) -> bool:
+        return self._starting_in == os.getpid()
+
     def _warn_if_stale(self) -> None:
         """A loop for each request, as WSGI gives to an async view, ends before any change can arrive."""
-        if self.age_seconds() > STALE_SECONDS and self._warned_of != self._fresh_at:
+        age_seconds = monotonic() - self._fresh_at
+        if age_seconds > STALE_SECONDS and self._warned_of != self._fresh_at:
             self._warned_of = self._fresh_at
             client_log().warning(
                 "event=cache_stale prefix=%r age_seconds=%.0f reason=%r remedy=%r",
                 self._prefix,
-                self.age_seconds(),
+                age_seconds,
                 "the event loop that followed the changes no longer runs",
                 "use a Client, which follows them in a thread",
             )
@@ -190,21 +207,23 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         item = self.item(name)
         return default if item is None else item.value
 
-    def items(self) -> Any:
+    def items(self) -> ItemsView[bytes, bytes]:
         """Returns all names with their values, as of one revision."""
         return self.copy().items()
 
-    def values(self) -> Any:
+    def values(self) -> ValuesView[bytes]:
         """Returns all values, as of one revision."""
         return self.copy().values()
 
     @property
     def revision(self) -> int:
         """All changes up to this revision are in the cache."""
+        self._look()
         return self._revision
 
     def age_seconds(self) -> float:
         """Returns how long ago the cache certainly had all changes. It asks the cluster every 5 seconds."""
+        self._look()
         return monotonic() - self._fresh_at
 
     # -- waiting -------------------------------------------------------------------------------------------
@@ -249,23 +268,26 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             if monotonic() < ends_at:
                 raise
             return False
-        if self._watch is not None and self._revision < wanted:
+        if self._watch is not None and (self._revision < wanted or not self._is_proven()):
             with suppress(ClientClosed):  # the watch may be that of a parent process
                 self._watch.request_progress()
 
-        def has_all() -> bool:  # the revision of a file may be that of another cluster
-            return self._revision >= wanted and not self._is_outdated
+        def has_all() -> bool:  # the revision of the copy may be that of another history
+            return self._revision >= wanted and not self._is_outdated and self._is_proven()
 
         return (yield from self._wait_until(has_all, ends_at - monotonic()))
 
     def _wait_until(self, is_met: Callable[[], bool], timeout_seconds: float) -> Steps[bool]:
-        if self._following.is_caller():
+        is_first_call = self._is_starting() and self._callbacks.is_caller()
+        if self._following.is_caller() or (is_first_call and not is_met()):
             raise RuntimeError("on_change cannot wait for the cache, which goes on after it")
         ends_at = monotonic() + timeout_seconds
 
         def is_met_or_ended() -> bool:
             met = bool(self._items is not None and is_met())
-            if not met and self._is_for_workers:  # only following the changes can end this wait
+            if (
+                not met and self._is_for_workers and not self._is_starting()
+            ):  # only following the changes can end this wait
                 self._is_for_workers = False
                 self._following.ensure()
             if not met and self._end is not None:
@@ -298,21 +320,11 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _start(self, may_be_empty: bool) -> Steps[Cache[Face]]:
         self._is_for_workers = is_uwsgi_master()  # first, since on_change may read the cache
         if self._copy is None or self._end is not None:
-            kept = None if self._file is None else (yield OffLoop(self._file.load))
-            self._filed = kept if isinstance(kept, State) else None
+            self._starting_in = os.getpid()
             try:
-                yield from self._read()
-            except (Unreachable, RequestRefused) as error:
-                if isinstance(error, KeyRefused) or (kept is None and not may_be_empty):
-                    raise
-                if isinstance(kept, CacheFileUnusable) and not may_be_empty:
-                    raise kept from error
-                self._is_outdated = True
-                if isinstance(kept, State) and self._fresh_at == float("-inf"):
-                    client_log().warning("event=cache_from_file prefix=%r error=%r", self._prefix, error)
-                    yield from self._replace(kept)
-                if self._copy is None:
-                    yield from self._begin_empty(error)
+                yield from self._begin(may_be_empty)
+            finally:
+                self._starting_in = 0
         self._end = None
         if self._is_listened_to:
             resumers_of(self._client).add(self, self._resume)
@@ -320,13 +332,31 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             self._following.ensure()
         return self
 
+    def _begin(self, may_be_empty: bool) -> Steps[None]:
+        kept = None if self._file is None else (yield OffLoop(self._file.load))
+        self._filed = kept if isinstance(kept, State) else None
+        try:
+            yield from self._read()
+        except (Unreachable, RequestRefused) as error:
+            if isinstance(error, KeyRefused) or (kept is None and not may_be_empty):
+                raise
+            if isinstance(kept, CacheFileUnusable) and not may_be_empty:
+                raise kept from error
+            self._is_outdated = True
+            if isinstance(kept, State) and self._fresh_at == float("-inf"):
+                client_log().warning("event=cache_from_file prefix=%r error=%r", self._prefix, error)
+                yield from self._replace(kept)
+            if self._copy is None:
+                yield from self._begin_empty(error)
+
     def _begin_empty(self, outage: AssentError) -> Steps[None]:
         self._copy = {}
         yield from ()  # a subclass has steps here
 
     def _resume(self) -> None:
         with suppress(RuntimeError):  # no thread starts while the program ends; a later read tries again
-            self._following.ensure()
+            if not self._is_starting():
+                self._following.ensure()
 
     def close(self) -> None:
         """Stops following the keys. The contents of the cache can still be read."""
@@ -359,33 +389,43 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """Reads everything as of one revision, and reports the differences."""
         yield from check(self._unchecked)
         self._unchecked = b""
-        items: Items = {}
-        asked_at = monotonic()
         while True:
-            pager, revision = Pager([kv.key_prefix(self._prefix)], "linearizable"), 0
-            try:
-                while (call := pager.next_call()) is not None:
-                    page = yield call
-                    pager.took(page)
-                    revision = revision or page.revision
-                    items.update((item.key[len(self._prefix) :], item) for item in page.items)
+            with suppress(Compacted):  # between two pages
+                state, greeting = yield from self._read_pages()
                 break
-            except Compacted:  # between two pages
-                items.clear()
-        state = State(items, revision, asked_at)
         yield from self._guard_file(state)
+        self._proof.begin(state)
+        self._greeting, self._asked = greeting, None
+        with suppress(AssentError):  # without an anchor, the next proof compares everything
+            yield from self._renew_anchor()
         yield from self._replace(state, is_read=True)
 
+    def _read_pages(self) -> Steps[tuple[State, object]]:
+        """Also returns the client's greeting at the first page."""
+        pager, asked_at = Pager([kv.key_prefix(self._prefix)], "linearizable"), monotonic()
+        items: Items = {}
+        revision, greeting = 0, None
+        while (call := pager.next_call()) is not None:
+            pager.took(page := (yield call))
+            revision, greeting = revision or page.revision, greeting or self._client.lowlevel.last_greeting
+            items.update((item.key[len(self._prefix) :], item) for item in page.items)
+        return State(items, revision, asked_at), greeting
+
     def _guard_file(self, read: State) -> Steps[None]:
-        """Keeps the file if the cluster seems to have lost what is in it."""
-        former = self._filed or (self._state() if self._void is not None else None)
-        if self._file is not None and former is not None and former.items:
+        """Warns, and keeps the file, if the cluster seems to have lost what the cache or its file had."""
+        former, reason = self._filed, ""
+        if former is not None and former.items:
             reason = why_older(former, read)
             if not (reason or read.items or (yield from self._was_here(former))):
                 reason = "the cluster has none of these keys"
-            if reason:
-                yield OffLoop(partial(self._file.keep, former.revision, reason))
-        self._filed = None
+        if self._greeting is not None and (loss := self._loss or why_older(self._state(), read)):
+            text = "event=cache_read_again prefix=%r reason=%r effect=%r"
+            client_log().warning(text, self._prefix, loss, "the copy has what the cluster has now")
+            if not reason:
+                former, reason = self._state(), loss
+        if reason and self._file is not None and former is not None and former.items:
+            yield OffLoop(partial(self._file.keep, former, reason))
+        self._filed, self._loss = None, ""
 
     def _was_here(self, state: State) -> Steps[bool]:
         """Tells whether the cluster's own history has this state, so that its keys were merely deleted."""
@@ -428,6 +468,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """The background loop that follows changes. An outage does not end it."""
         is_told = False
         self._is_outdated |= self._read_by != os.getpid()
+        yield from self._callbacks.tell()  # what an earlier follower has left
         while self._end is None:
             try:
                 if self._is_outdated:
@@ -446,7 +487,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
                 self._is_outdated = True
             except ClientClosed as error:
                 self._stop(error)
-            except AssentError as error:
+            except Exception as error:  # nobody would notice the end of the following
+                self._is_outdated |= not isinstance(error, AssentError)
                 if isinstance(error, _VOIDING):
                     self._make_void(error)
                 elif not is_told:
@@ -465,15 +507,22 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """Makes reading raise the error, until the client's own cluster has answered a new read."""
         if self._void is None:
             client_log().error("event=cache_void prefix=%r error=%r", self._prefix, error)
+        if isinstance(error, RevisionWentBack):
+            self._loss = "the revision of the cluster has fallen"
         self._void, self._is_outdated = error, True
         self._bell.ring()
 
     def _take(self, watch: Any) -> Steps[None]:
         check_at = monotonic()
         while self._end is None:
-            batch = yield Next(watch, min(check_at, self._save_at()) - monotonic())
+            due_at = min(check_at, self._save_at()) if self._is_proven() else 0.0
+            batch = yield Next(watch, due_at - monotonic())
             if batch is False:
                 return
+            if not self._is_proven():
+                if not (yield from self._prove()):
+                    return
+                check_at = 0.0  # so that the age falls at once after an outage
             if batch is not None:
                 yield from self._apply(batch)
             if monotonic() >= self._save_at():
@@ -481,6 +530,26 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             if monotonic() >= check_at:
                 yield from self._check(watch)
                 check_at = monotonic() + CHECK_SECONDS
+
+    def _is_proven(self) -> bool:
+        return self._greeting is self._client.lowlevel.last_greeting
+
+    def _prove(self) -> Steps[bool]:
+        """Returns False if the store has another history than the copy."""
+        assert self._copy is not None, "a cache follows what it has not read"
+        greeting, self._asked = self._client.lowlevel.last_greeting, None
+        self._loss = yield from self._proof.why_other(State(self._copy, self._revision, self._fresh_at))
+        if self._loss:
+            self._is_outdated = True
+            return False
+        self._greeting = greeting
+        self._bell.ring()
+        return True
+
+    def _renew_anchor(self) -> Steps[None]:
+        anchor = yield from self._proof.find_anchor(ANSWER_SECONDS)
+        if self._is_proven():
+            self._proof.take_anchor(anchor)
 
     def _apply(self, batch: WatchBatch) -> Steps[None]:
         """Applies all events of a revision at once, so that no reader sees only some of them."""
@@ -496,6 +565,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             elif former is not None:
                 del items[name]
             changes.append((name, item, former))
+            self._proof.note(event.key, item)
         if events:
             self._accept(items, batch.revision)
         self._copy, self._revision = items, max(self._revision, batch.revision)
@@ -506,10 +576,10 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         yield from self._report(changes)
 
     def _report(self, changes: Changes) -> Steps[None]:
-        for name, item, former in changes:
-            if self._on_change is not None and item != former:
-                value, previous = (None if each is None else each.value for each in (item, former))
-                yield CallBack("on_change", self._on_change, Changed(name, value, previous))
+        changed = (
+            Changed(name, _value(item), _value(former)) for name, item, former in changes if item != former
+        )
+        yield from self._callbacks.tell(changed)
 
     def _check(self, watch: Any) -> Steps[None]:
         """Asks the cluster for its revision. If the cache has not yet reached the revision of the previous
@@ -519,20 +589,25 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         asked_at = monotonic()
         try:
             self._asked = asked_at, (yield from self._ask_revision(ANSWER_SECONDS))
+            self._note_freshness()
+            yield from self._renew_anchor()
         except _VOIDING:
             raise
         except AssentError:
-            return  # age_seconds() shows the failure
-        self._note_freshness()
+            pass  # age_seconds() shows the failure
 
     def _note_freshness(self) -> None:
-        if self._asked is not None and self._revision >= self._asked[1]:
+        if self._asked is not None and self._revision >= self._asked[1] and self._is_proven():
             self._fresh_at, self._asked = self._asked[0], None
 
     def _ask_revision(self, timeout_seconds: Seconds | None) -> Steps[int]:
         one = Operation.prefix(self._prefix, limit=1, keys_only=True)
         revision: int = (yield Ask(transaction_call(Tree((), (one,))), timeout_seconds)).revision
         return revision
+
+
+def _value(item: KeyValue | None) -> bytes | None:
+    return None if item is None else item.value
 
 
 def _item_of(event: Event) -> KeyValue | None:

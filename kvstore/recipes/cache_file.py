@@ -8,7 +8,8 @@ line, in hexadecimal digits. In version 1, a MessagePack array follows:
 - the time at which the state was known to be up to date, in seconds since 1970,
 - an array with `[name, value, create_revision, mod_revision, version, lease]` for each key.
 
-The file is replaced as a whole, so programs may share it. Only its owner can read it.
+The file is replaced as a whole, so programs may share it. It is never replaced by a state that was
+fresh at an earlier time. Only its owner can read it.
 """
 
 from __future__ import annotations
@@ -17,10 +18,11 @@ import hashlib
 import math
 import os
 import re
+import sys
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, NamedTuple, TypeAlias
 
 import msgpack
@@ -34,6 +36,8 @@ from kvstore.errors import NotApplied
 FORMAT_VERSION: Final = 1
 SAVE_SECONDS: Final = 1.0  # the least time between two writes, while the cache follows changes
 REFRESH_SECONDS: Final = 60.0  # how often a state that does not change is written for its time
+_SAME_SECONDS: Final = 0.01  # forked workers compute the same time with this error at most
+_LOCK_SECONDS: Final = 1.0  # how long a save waits for that of another process
 _FIRST_LINE: Final = re.compile(rb"assent-cache (\d{1,9}) (.*)\n")
 
 FileName: TypeAlias = str | os.PathLike[str]
@@ -52,6 +56,10 @@ class CacheFileUnusable(NotApplied):
         self.reason = reason
 
 
+class _FileIsNewer(Exception):
+    pass
+
+
 class State(NamedTuple):
     """The contents of a cache. `fresh_at` is a time of this process's monotonic clock."""
 
@@ -64,10 +72,13 @@ def why_older(former: State, read: State) -> str:
     """Returns how a state shows that the cluster has lost writes, or nothing. A restore raises the revision
     of the store, but not those of the keys."""
     if read.revision < former.revision:
-        return f"the cluster is at revision {read.revision}, and the file at {former.revision}"
+        return f"the cluster is at revision {read.revision}, and was at {former.revision}"
     for name, item in read.items.items():
-        if name in former.items and item.mod_revision < former.items[name].mod_revision:
+        known = former.items.get(name)
+        if known is not None and item.mod_revision < known.mod_revision:
             return f"the cluster has an older value of {item.key.decode(errors='replace')}"
+        if item.mod_revision <= former.revision and item != known:
+            return f"the cluster has another value of {item.key.decode(errors='replace')}"
     return ""
 
 
@@ -87,7 +98,9 @@ class CacheFile:
         self._is_unusable = False  # the file has something else, which must not be lost
         self._is_failing = False
         self._is_held = False  # the file has a state that the cluster has lost, and nothing has changed since
-        self._former = ""  # the name that this state gets, too, before the file is replaced
+        self._former: State | None = None  # that state, until it has a file of its own
+        self._loaded_date = math.nan, 0.0  # the `fresh_at` of the loaded state, and its exact date
+        self._own_line = b""  # the first line of the file that this object has written last
         register(self)
 
     def _on_fork(self) -> None:
@@ -128,22 +141,28 @@ class CacheFile:
         if prefix != self._whole_prefix:
             raise ValueError(f"has the keys of {prefix!r}, not those of {self._whole_prefix!r}")
         # A clock that was set back cannot tell the age.
-        return State(items, revision, time.monotonic() - age_seconds if age_seconds >= 0 else -math.inf)
+        fresh_at = time.monotonic() - age_seconds if age_seconds >= 0 else -math.inf
+        self._loaded_date = fresh_at, fresh_time
+        return State(items, revision, fresh_at)
 
-    def keep(self, revision: int, reason: str) -> None:
-        """Leaves the file as it is until the keys change, and keeps its state under another name for good."""
-        self._is_held, self._former = True, f"{self.path}.former-{revision}"
+    def keep(self, former: State, reason: str) -> None:
+        """Leaves the file as it is until the keys change, and keeps a state under another name for good."""
+        self._is_held, self._former = True, former
         text = "event=cache_file_kept file=%r reason=%r copy=%r"
-        client_log().warning(text, self.path, reason, self._former)
+        client_log().warning(text, self.path, reason, self._name_of(former))
         with self._writing, suppress(OSError):  # the next save tries again, and says why it cannot
-            self._copy_former()
+            self._write_former()
 
-    def _copy_former(self) -> None:
-        """Another worker may have been first, and may have replaced the file since."""
-        if self._former and not os.path.exists(self._former):
-            with suppress(FileNotFoundError), open(self.path, "rb") as file:
-                self._replace(self._former, file.read())
-        self._former = ""
+    def _name_of(self, former: State) -> str:
+        return f"{self.path}.former-{former.revision}"
+
+    def _write_former(self) -> None:
+        """Another worker may have been first, and may have replaced the shared file since."""
+        if self._former is not None and not os.path.exists(name := self._name_of(self._former)):
+            make_durable_directory(os.path.dirname(self.path), 0o700)
+            with durable_file(name) as file:
+                file.writelines(self._encode(self._former))
+        self._former = None
 
     def note_change(self) -> None:
         self._is_changed, self._is_held = True, False
@@ -162,31 +181,87 @@ class CacheFile:
             if self._is_held:
                 return
             self._is_changed = False
-            items, revision, fresh_at = state()
-            rows = [(name, *item[1:]) for name, item in items.items()]
-            fresh_time = time.time() - (time.monotonic() - fresh_at)
-            body = msgpack.packb((self._whole_prefix, revision, fresh_time, rows))
+            newest = state()
             try:
-                self._copy_former()
-                self._replace(self.path, b"assent-cache %d %s\n" % (FORMAT_VERSION, _checksum(body)), body)
+                self._write_former()
+                self._replace(newest)
+            except _FileIsNewer:
+                self._is_changed = True  # the next check of the cluster makes this state the newer one
             except OSError as error:
                 if not self._is_failing:
                     client_log().warning("event=cache_file_not_written file=%r error=%r", self.path, error)
                 self._is_changed = self._is_failing = True
             else:
-                self._saved_fresh_at, self._is_failing = fresh_at, False
+                self._saved_fresh_at, self._is_failing = newest.fresh_at, False
             self._tried_at = time.monotonic()
 
-    def _replace(self, path: str, *parts: bytes) -> None:
-        make_durable_directory(os.path.dirname(self.path), 0o700)
-        with durable_file(path, before_naming=self._keep_unusable) as file:
-            file.writelines(parts)
+    def _date_of(self, state: State) -> float:
+        loaded_at, loaded_time = self._loaded_date
+        return (
+            loaded_time if state.fresh_at == loaded_at else time.time() - (time.monotonic() - state.fresh_at)
+        )
 
-    def _keep_unusable(self, _: int) -> None:
+    def _encode(self, state: State) -> tuple[bytes, bytes]:
+        rows = [(name, *item[1:]) for name, item in state.items.items()]
+        body = msgpack.packb((self._whole_prefix, state.revision, self._date_of(state), rows))
+        return b"assent-cache %d %s\n" % (FORMAT_VERSION, _checksum(body)), body
+
+    def _replace(self, state: State) -> None:
+        self._check_older(state)  # first without the lock, to spare the disk
+        make_durable_directory(folder := os.path.dirname(self.path), 0o700)
+        first_line, body = self._encode(state)
+        with ExitStack() as until_named:
+
+            def before_naming(_: int) -> None:
+                until_named.enter_context(_locked(folder))
+                self._check_older(state)
+                self._keep_unusable()
+
+            with durable_file(self.path, before_naming=before_naming) as file:
+                file.writelines((first_line, body))
+        self._own_line = first_line
+
+    def _check_older(self, state: State) -> None:
+        """Raises _FileIsNewer if another program has saved a later state."""
+        with suppress(OSError, ValueError, TypeError, msgpack.OutOfData), open(self.path, "rb") as file:
+            if self._is_unusable or file.readline(100) == self._own_line:
+                return
+            fields = msgpack.Unpacker(file)
+            fields.read_array_header()
+            prefix, revision, fresh_time = fields.unpack(), fields.unpack(), fields.unpack()
+            if prefix != self._whole_prefix or fresh_time > time.time():  # then the clock was set back
+                return
+            lead_seconds = fresh_time - self._date_of(state)
+            if lead_seconds > _SAME_SECONDS or (lead_seconds > -_SAME_SECONDS and revision > state.revision):
+                raise _FileIsNewer
+
+    def _keep_unusable(self) -> None:
         if self._is_unusable:  # somebody may have named the wrong file
             with suppress(FileNotFoundError):
                 os.replace(self.path, self.path + ".unusable")
             self._is_unusable = False
+
+
+@contextmanager
+def _locked(folder: str) -> Iterator[None]:
+    """Keeps other processes from replacing a file in the folder, where the file system has such locks.
+
+    A process that was stopped with the lock must not hold up the others, so the wait has an end.
+    """
+    with ExitStack() as stack:
+        if sys.platform != "win32":
+            import fcntl
+
+            ends_at = time.monotonic() + _LOCK_SECONDS
+            with suppress(OSError):
+                stack.callback(os.close, descriptor := os.open(folder, os.O_RDONLY))
+                while time.monotonic() < ends_at:
+                    with suppress(BlockingIOError):
+                        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                        stack.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)  # a child may have a copy
+                        break
+                    time.sleep(0.002)
+        yield
 
 
 def _checksum(body: bytes) -> bytes:

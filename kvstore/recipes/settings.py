@@ -21,9 +21,10 @@ from kvstore.client.history.stamps import stamps_call
 from kvstore.client.logger import client_log
 from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, NotApplied
-from kvstore.recipes.background_steps import CallBack
+from kvstore.recipes.background_steps import is_ctrl_c
 from kvstore.recipes.cache import Cache, Changes, Items
 from kvstore.recipes.cache_file import FileName, State
+from kvstore.recipes.callback_queue import CallbackQueue
 from kvstore.recipes.recipe_base import is_awaited
 
 try:
@@ -147,6 +148,7 @@ class Settings(Generic[Face, Model]):
     @property
     def error(self) -> str | None:
         """Why the newest keys are not used; None if they are."""
+        self._cache._look()
         return self._cache.error
 
     def age_seconds(self) -> float:
@@ -252,12 +254,13 @@ class _Validated(Cache[Face]):
         file: FileName | None,
     ) -> None:
         super().__init__(client, path, file=file)
-        self._model, self._make, self._on_model = model, _maker(model), on_model
+        self._model, self._make, self._callbacks = model, _maker(model), CallbackQueue(on_model)
         self._is_listened_to = on_model is not None
         self._ignored: dict[str, str] = {}  # the keys without a field that the log has been told of
         self._valid: _Valid | None = None
         self._defaults: _Valid | None = None  # stands in for `_valid` after an empty start; never filed
         self._told: Any = None  # the model that `on_model` has got last
+        self._culprits: list[tuple[bytes, int]] = []  # the change that ended the valid state of a search
         self.error: str | None = None
 
     def valid(self) -> _Valid:
@@ -301,7 +304,9 @@ class _Validated(Cache[Face]):
         keys = keys or self._keys(items)
         try:
             model = keys.fitted(partial(self._make, keys))
-        except Exception as error:  # also of a validator, or of another source
+        except BaseException as error:  # also of a validator, or of another source
+            if is_ctrl_c(error):
+                raise
             return describe(error)
         self._valid = _Valid(model, revision, items.copy())
         return None
@@ -333,7 +338,10 @@ class _Validated(Cache[Face]):
                     del items[name]
                 else:
                     return
-            if not (entry.is_whole and items) or self._try(items, entry.revision - 1) is None:
+            if not (entry.is_whole and items):
+                return
+            if self._try(items, entry.revision - 1) is None:
+                self._culprits = [(change.key, entry.revision) for change in entry.changes]
                 return
 
     def _report(self, changes: Changes) -> Steps[None]:
@@ -343,16 +351,21 @@ class _Validated(Cache[Face]):
             raise InvalidSettings(
                 f"the cluster does not answer, and the keys in the file are invalid: {self.error}"
             )
+        culprits, self._culprits = self._culprits, []
         if self.error is not None and changed:
             yield from self._complain(
-                [(key, item.mod_revision if item else self._revision) for key, item in changed]
+                culprits or [(key, item.mod_revision if item else self._revision) for key, item in changed]
             )
         yield from self._tell(self._valid.model)
 
     def _tell(self, model: Any) -> Steps[None]:
-        if self._on_model is not None and model != self._told:
-            self._told = model
-            yield CallBack("on_change", self._on_model, model)
+        if not self._is_listened_to or model is self._told:
+            return
+        with suppress(Exception):  # a field such as an array cannot tell whether it is equal
+            if model == self._told:
+                return
+        self._told = model
+        yield from self._callbacks.tell([model])
 
     def _complain(self, versions: list[tuple[bytes, int]]) -> Steps[None]:
         """Names the keys of the newest change."""
@@ -366,7 +379,7 @@ class _Validated(Cache[Face]):
             revision,
             "unknown" if stamp is None else stamp.author,
             self.error,
-            f"the settings of revision {self.valid().revision} stay",
+            f"the settings of revision {self._valid and self._valid.revision} stay",
         )
 
     def _save(self) -> None:

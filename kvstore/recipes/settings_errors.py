@@ -18,7 +18,7 @@ _OF_THE_MODEL: Final = frozenset(
 )
 
 
-def describe(error: Exception) -> str:
+def describe(error: BaseException) -> str:
     if not isinstance(error, ValidationError):
         return _of_exception(error)
     return "; ".join(
@@ -34,7 +34,7 @@ def _reason(error: Any) -> str:
     return str(error["msg"] if is_safe else f"Input is invalid ({error['type']})")
 
 
-def _of_exception(error: Exception) -> str:
+def _of_exception(error: BaseException) -> str:
     """A text that stands whole in the code that raised it has no value in it."""
     codes = [(frame.f_code, line) for frame, line in walk_tb(error.__traceback__)]
     if isinstance(error, KeysConflict) or (codes and str(error) in codes[-1][0].co_consts):

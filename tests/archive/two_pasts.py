@@ -69,8 +69,8 @@ class Story:
         self.keys, self.revision, self.archivers = set(), 0, []
         self.told = [f"{len(self.site.names)} nodes", f"{len(self.archives)} archives"]
 
-    def new_keys(self, owner):
-        return [f"/{owner}/{next(self.numbers)}" for _ in range(self.draw.randint(1, 12))]
+    def new_keys(self, owner, most=12):
+        return [f"/{owner}/{next(self.numbers)}" for _ in range(self.draw.randint(1, most))]
 
     def write(self, seconds=WAIT_SECONDS):
         for key in self.new_keys("own"):
@@ -162,13 +162,14 @@ class Story:
         if self.draw.random() < 0.4:
             self.write()
         with copy, Commands(copy) as there:
-            revision = copy.put(foreign := self.new_keys("copy"))
+            revision = copy.put(foreign := self.new_keys("copy", 60))
             archiver = there.start(*schedule(archive))
             give_time(lambda: archiver.poll() is not None or has_reached(there, archive, revision))
             time.sleep(2)  # the archive may have had that revision before
         self.start_archivers()
-        self.write()
-        self.write()
+        for _ in range(self.draw.randint(1, 4)):  # its files begin and end among those of the copy
+            self.write()
+            time.sleep(1)
         return self.judge(archive, copied, foreign)
 
     def judge(self, archive, copied, foreign):

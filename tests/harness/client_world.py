@@ -9,6 +9,7 @@ A test starts programs, lets `storm()` trouble them, and compares what they see 
 from __future__ import annotations
 
 import asyncio
+import copy
 import heapq
 import importlib
 import itertools
@@ -294,7 +295,9 @@ class World:
     def _turn_node(self, when=math.inf):
         if when != self._node_at:
             return
-        self._node_at, system = math.inf, self.cluster.systems["n1"]
+        self._node_at, system = math.inf, self.cluster.systems.get("n1")
+        if system is None:
+            return
         system.turn(0.0)
         is_busy = system._transport.mail or system._transport.ready_ports
         self._wake_node(self.now() if is_busy else system.next_deadline() or math.inf)
@@ -303,6 +306,44 @@ class World:
         if when < self._node_at:
             self._node_at = when
             self.at(when, partial(self._turn_node, when))
+
+    # -- the node's faults ---------------------------------------------------------------------------------
+
+    def copy_of_disk(self):
+        cluster = self.cluster
+        return copy.deepcopy((cluster.disks, cluster.fences, cluster.storage_ids, cluster.rights))
+
+    def restart_node(self, seconds):
+        self.cluster.crash("n1")
+        for program in self.programs:
+            program.cut(seconds, is_heard=False)
+        self.run(seconds)
+        self.cluster.start("n1")
+        self._wake_node(self.now())
+        self.run(1.0)
+
+    def replace_node(self, disk, *, hidden_from=()):
+        """Restarts the node on a copy of its disk, or on an empty one. Some see it only after show_node()."""
+        cluster = self.cluster
+        cluster.crash("n1")
+        if disk is None:
+            cluster.lose_disk("n1")
+        else:
+            cluster.disks, cluster.fences, cluster.storage_ids, cluster.rights = copy.deepcopy(disk)
+        for program in self.programs:
+            program.cut(0.5, is_heard=False)
+        self.run(0.4)
+        for program in hidden_from:
+            program.pause(math.inf)
+        self.run(0.1)
+        cluster.start("n1")
+        self._wake_node(self.now())
+        self.run(1.0)
+
+    def show_node(self, programs):
+        for program in programs:
+            program.paused_until = 0.0
+            self.at(0.0, program._step)
 
     # -- the network and its faults ------------------------------------------------------------------------
 

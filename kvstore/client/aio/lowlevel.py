@@ -45,6 +45,11 @@ class AsyncLowLevel:
         return self._client._is_closed
 
     @property
+    def last_greeting(self) -> object:
+        """Stays the same object until the client has connected to a node anew."""
+        return getattr(self._client, "_whole", self._client)._engine.core.links.last_greeting
+
+    @property
     def path(self) -> bytes:
         """The path that a client from under() puts before its keys. Empty for any other client."""
         part = getattr(self._client, "_part", None)

@@ -95,6 +95,7 @@ class Links:
         self._follower: Link | None = None  # gets all reads while it follows the leader
         self.reads_near = False  # linearizable reads go to near(), if there is one
         self.needs_leader = False  # a call needed the leader; the client stays connected to it from then on
+        self.last_greeting = object()  # a new one whenever a node begins to serve: it may have other data
         self.cluster_id: str | None = None  # that of the first node that answered
         self._mismatch: tuple[str, str, str] | None = None  # endpoint, expected and found cluster
         self.local_error: str | None = None  # why this process itself cannot connect now
@@ -354,6 +355,8 @@ class Links:
             )
             if self.relayed.is_confined:
                 self.search_now(now)  # it may carry the relayed link to the leader
+        if link.state is not LinkState.READY:
+            self.last_greeting = object()
         link.state = LinkState.READY
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint

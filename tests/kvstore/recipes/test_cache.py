@@ -315,3 +315,46 @@ def test_catch_up_returns_false_if_the_cluster_does_not_answer_in_time(face, clu
         assert face.do(following.catch_up, timeout_seconds=0.1) is False
         cluster.lead("n1")
         assert caught_up(face, following) == {}
+
+
+@pytest.mark.parametrize("look", [Cache.age_seconds, Cache.revision.fget])
+def test_any_look_starts_it_in_a_forked_child(cluster, writer, look):
+    writer.put("/app/a", "1")
+    told = []
+    with Client(cluster.endpoints) as client, Cache(client, "/app", on_change=told.append) as following:
+
+        def in_child():
+            with Client(cluster.endpoints) as other:
+                other.put("/app/a", "2")
+            look(following)
+            return wait_for(lambda: told[-1].value == b"2")
+
+        assert told_by_child(in_child) == "True"
+
+
+def test_ctrl_c_in_the_first_callback_ends_the_start_and_loses_no_call(cluster, writer):
+    for name in "ab":
+        writer.put(f"/app/{name}", "1")
+    told = []
+
+    def on_change(change):
+        told.append(change.name)
+        raise KeyboardInterrupt
+
+    with Client(cluster.endpoints) as client:
+        cache = Cache(client, "/app", on_change=on_change)
+        with pytest.raises(KeyboardInterrupt):
+            cache.start()
+        assert told == [b"a"]
+        with cache:  # in the follower's thread, that exception is one like any other
+            writer.put("/app/c", "1")
+            wait_for(lambda: told == [b"a", b"b", b"c"])
+
+
+def test_the_first_callback_cannot_wait_for_a_later_change(cluster, writer, caplog):
+    writer.put("/app/a", "1")
+    with Client(cluster.endpoints) as client:
+        found = []
+        cache = Cache(client, "/app", on_change=lambda _: found.extend(map(cache.wait_for, "ab")))
+        with cache:
+            assert found == [b"1"] and "on_change cannot wait" in caplog.text

@@ -14,7 +14,9 @@ import pytest
 from kvstore.client import Client, KeyValue
 from kvstore.errors import RequestRefused
 from kvstore.recipes import Cache, CacheFileUnusable, Changed, Registry, cache_file
+from kvstore.recipes.background_steps import OffLoop
 from kvstore.recipes.cache_file import FORMAT_VERSION, CacheFile, State
+from tests.harness.client_world import new_world
 from tests.harness.file_calls import FileCalls
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
@@ -191,3 +193,31 @@ def test_the_instances_of_a_service_start_from_a_file(cluster, writer, file):
         Registry(client, "/services").find("web", file=file) as web,
     ):
         assert web.choose() == b"10.0.0.7:80"
+
+
+def test_a_state_that_was_fresh_earlier_does_not_replace_a_shared_file(file):
+    first, second = (CacheFile(file, b"", b"/app/") for _ in range(2))
+    now = time.monotonic()
+    first.save(lambda: State({}, 7, now - 5))
+    for revision, fresh_at, wanted in (9, now - 6, 7), (6, now - 5, 7), (8, now - 5, 8), (3, now - 1, 3):
+        second.save(lambda: State({}, revision, fresh_at))  # noqa: B023
+        assert loaded(file).revision == wanted
+        assert second.lags(fresh_at) == (wanted != revision)
+
+
+def test_a_running_cache_keeps_its_last_state_when_the_store_is_replaced(file, monkeypatch, caplog):
+    async def on_loop(step):  # the world has no threads
+        return step.function()
+
+    monkeypatch.setattr(OffLoop, "wait", on_loop)
+    with new_world(1) as world:
+        writer, program = world.program(), world.program()
+        revision = writer.do(writer.client.put, "/app/a", "old").revision
+        cache = program.do(Cache(program.client, "/app", file=file).start)
+        world.replace_node(None, hidden_from=[program])
+        writer = world.program()
+        writer.do(writer.client.put, "/app/a", "new")
+        world.show_node([program])
+        world.run(6)
+        assert cache.copy() == {b"a": b"new"} and "event=cache_file_kept" in caplog.text
+    assert loaded(Path(f"{file}.former-{revision}")).items[b"a"].value == b"old"
