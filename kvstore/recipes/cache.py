@@ -471,6 +471,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         yield from self._callbacks.tell()  # what an earlier follower has left
         while self._end is None:
             try:
+                if not (self._is_outdated or self._is_proven()):
+                    yield from self._prove()
                 if self._is_outdated:
                     yield from self._read()
                 begin = partial(
@@ -513,16 +515,12 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._bell.ring()
 
     def _take(self, watch: Any) -> Steps[None]:
+        """Ends when the client has connected anew, since the watch may then have changes of two histories."""
         check_at = monotonic()
-        while self._end is None:
-            due_at = min(check_at, self._save_at()) if self._is_proven() else 0.0
-            batch = yield Next(watch, due_at - monotonic())
-            if batch is False:
+        while self._end is None and self._is_proven():
+            batch = yield Next(watch, min(check_at, self._save_at()) - monotonic())
+            if batch is False or not self._is_proven():
                 return
-            if not self._is_proven():
-                if not (yield from self._prove()):
-                    return
-                check_at = 0.0  # so that the age falls at once after an outage
             if batch is not None:
                 yield from self._apply(batch)
             if monotonic() >= self._save_at():
@@ -534,17 +532,13 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _is_proven(self) -> bool:
         return self._greeting is self._client.lowlevel.last_greeting
 
-    def _prove(self) -> Steps[bool]:
-        """Returns False if the store has another history than the copy."""
+    def _prove(self) -> Steps[None]:
+        """Marks the copy as outdated if the store has another history."""
         assert self._copy is not None, "a cache follows what it has not read"
         greeting, self._asked = self._client.lowlevel.last_greeting, None
         self._loss = yield from self._proof.why_other(State(self._copy, self._revision, self._fresh_at))
-        if self._loss:
-            self._is_outdated = True
-            return False
-        self._greeting = greeting
+        self._is_outdated, self._greeting = bool(self._loss), greeting
         self._bell.ring()
-        return True
 
     def _renew_anchor(self) -> Steps[None]:
         anchor = yield from self._proof.find_anchor(ANSWER_SECONDS)
