@@ -30,7 +30,11 @@ class _Page:
 class RangeResult(_Page):
     """`count` is the number of keys in the range, whatever the limit. `more` is true if `items` was cut.
 
-    A loop over the result yields its items. It raises TooLarge if they are fewer than were asked for.
+    A loop over the result yields its items. It raises TooLarge if they are fewer than were asked for. A
+    result is true even without items, so test `count` or `items`.
+
+    `revision` is that of the store when it answered, also for a read of an earlier one. A page of pages()
+    names the revision that it shows.
     """
 
     revision: int

@@ -78,6 +78,7 @@ class AsyncRequester:
         )
         self._engine.core.links.reads_near = self._reads == "near"
         self._engine.connections.on_descriptor = self._on_descriptor
+        self._engine.on_mend = self._forget_descriptors
         self._descriptors: set[int] = set()  # that the loop waits for
         self._is_pump_due = False
         self._has_let_readers_go_first = False
@@ -149,18 +150,22 @@ class AsyncRequester:
         """Queues a call, whose callback runs when it ends. If this raises, the call was not accepted."""
         if not self._is_pump_due:
             loop = self._running_loop()
-            self._is_pump_due = True
             loop.call_soon(self._pump)
+            self._is_pump_due = True
         now = monotonic()
         try:
             call.deadline = now + (self._timeout_seconds if timeout_seconds is None else timeout_seconds)  # type: ignore[operator]
         except TypeError:  # it is no number
             call.deadline = now + to_seconds("timeout_seconds", cast(Seconds, timeout_seconds))
-        self._engine.core.submit(call, now)
-        self._unsent += 1
-        if self._unsent == self._most_unsent:
-            self._unsent = 0
-            self._engine.core.flush(now)
+        try:
+            self._engine.core.submit(call, now)
+            self._unsent += 1
+            if self._unsent == self._most_unsent:
+                self._unsent = 0
+                self._engine.core.flush(now)
+        except BaseException as error:
+            self._engine.on_exception(error)
+            raise
 
     def _ask_node(self, endpoint: str, call: Call, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         """Asks the node at this endpoint and no other."""
@@ -171,7 +176,7 @@ class AsyncRequester:
             self._engine.looked_at = now
             self._engine.connections.touch_all()
             self._engine.connections.drain()
-        self._engine.core.pin(call, endpoint)
+        self._engine.core.links.pin_call(call, endpoint)
         return self._ask(call, timeout_seconds)
 
     async def _pages_of(self, pager: Pager, timeout_seconds: Seconds | None) -> AsyncIterator[RangeResult]:
@@ -195,8 +200,8 @@ class AsyncRequester:
     def _pump_soon(self) -> None:
         """Schedules one _pump() for the loop's next iteration, for all requests made until then."""
         if not self._is_pump_due and self._loop is not None:
-            self._is_pump_due = True
             self._loop.call_soon(self._pump)
+            self._is_pump_due = True
 
     def _pump(self) -> None:
         """Sends and receives what it can, and sets the timer for what is due later."""
@@ -238,9 +243,14 @@ class AsyncRequester:
             self._descriptors.add(descriptor)
             loop.add_reader(descriptor, self._on_readable, descriptor)
         else:
-            self._descriptors.discard(descriptor)
             if not loop.is_closed():
                 loop.remove_reader(descriptor)
+            self._descriptors.discard(descriptor)
+
+    def _forget_descriptors(self) -> None:
+        for descriptor in list(self._descriptors):
+            self._on_descriptor(descriptor, False)
+        self._pump_soon()
 
     def _on_readable(self, descriptor: int) -> None:
         """Lets a caller that just got its answer send its next request before the sockets are read again."""
@@ -249,21 +259,25 @@ class AsyncRequester:
         else:
             # Read before anything is sent: a connection may have ended, and an unread stream must not count
             # as silent.
-            self._engine.connections.drain()
+            try:
+                self._engine.connections.drain()
+            except BaseException:
+                self._engine.mend()
+                raise
             self._pump()
 
 
 def _resolve(call: Call) -> None:
     """The callback of a call. A future that was cancelled stays as it is."""
-    future: asyncio.Future[Any] = call.token
-    call.token = None
-    if future.done():
-        return
+    future: asyncio.Future[Any] | None = call.token
     try:
-        if call.error is not None:
+        if future is None or future.done():
+            pass
+        elif call.error is not None:
             future.set_exception(call.error)
             call.error = None  # a raised error holds its callers' frames, and they hold the call
         else:
             future.set_result(call.value)
     except RuntimeError:
         pass  # its event loop is closed, so nobody waits for it any more
+    call.token = None

@@ -12,6 +12,8 @@ A signal handler, a `__del__` or a log handler may call the client while its own
   the call.
 - If the thread waits, it drives nothing until the handler returns. So threads that sleep look at the sockets
   themselves now and then.
+
+If the handler raises, the interrupted call ends as at its deadline, and the engine mends itself.
 """
 
 from __future__ import annotations
@@ -179,7 +181,13 @@ class Requester:
         notice_fork()
         if self._is_barred():
             return self._usable()._ask(call, timeout_seconds)
-        return self._finish(*self._begin(call, timeout_seconds))
+        try:
+            return self._finish(*self._begin(call, timeout_seconds))
+        except BaseException:
+            if call.serial and not call.done:  # after an interrupt, it must not be sent behind a later call
+                with self._lock, self._engine.guarded():
+                    self._engine.core.give_up(call)
+            raise
 
     def _finish(self, call: Call, waiter: Waiter) -> Any:
         """Waits for the answer to a call that was sent, and returns its result or raises its error."""
@@ -211,7 +219,7 @@ class Requester:
 
     def _pinned(self, endpoint: str, call: Call) -> Call:
         with self._lock:
-            self._engine.core.pin(call, endpoint)
+            self._engine.core.links.pin_call(call, endpoint)
         return call
 
     def _pages_of(self, pager: Pager, timeout_seconds: Seconds | None) -> Iterator[RangeResult]:
@@ -240,7 +248,11 @@ class Requester:
             except TypeError:  # it is no number
                 call.deadline = now + to_seconds("timeout_seconds", cast(Seconds, timeout_seconds))
             self._catch_up(now)
-            self._engine.core.submit(call, now)
+            try:
+                self._engine.core.submit(call, now)
+            except BaseException as error:
+                self._engine.on_exception(error)
+                raise
             if flushes:
                 self._send(now)
         return call, waiter
@@ -292,21 +304,30 @@ class Requester:
                         driver.wake_up(found, time.monotonic())
                 else:
                     look_seconds = self._sleep(waiter, signal, deadline, look_seconds)
+            self._stop_waiting(waiter, interrupted)
+        except BaseException:
+            self._stop_waiting(waiter, interrupted)  # again, if the interrupt came in the middle of it
+            raise
         finally:
-            with lock:
-                if self._driving is waiter:
-                    self._driving = interrupted
-                    if interrupted is None:
-                        driver.wake_up([], time.monotonic())  # it may not have slept, and been closed since
-                    else:
-                        driver.is_sleeping = True
-                        driver.alarm()  # its answer may have come meanwhile
+            if self._listeners:
+                self._tell_listeners()
+
+    def _stop_waiting(self, waiter: Waiter, interrupted: Waiter | None) -> None:
+        with self._lock:
+            if self._driving is waiter:
+                if interrupted is None:
+                    self._driver.wake_up([], 0.0)  # it may not have slept, and been closed since
+                else:
+                    self._driver.is_sleeping = True
+                    self._driver.alarm()  # its answer may have come meanwhile
+                self._driving = interrupted
+            if self._sleeping:
+                if waiter in self._sleeping:
+                    self._sleeping.remove(waiter)
                 # This thread drove, or was woken to drive and is ready. So another one has to drive now: the
                 # last one, because an earlier one may be interrupted.
                 if self._sleeping and self._driving is None:
                     self._sleeping.pop().wake()
-            if self._listeners:
-                self._tell_listeners()
 
     def _sleep(self, waiter: Waiter, signal: threading.Lock, deadline: float, look_seconds: float) -> float:
         """Sleeps until another thread wakes this one, because its answer came or because it has to drive.
@@ -352,19 +373,24 @@ class Requester:
         """
         if not self._listeners or not self._engine.core.state_changes:
             return
-        with self._lock:
-            if self._is_telling:
-                return
-            self._is_telling = True
-        while True:
+        is_teller = False
+        try:
             with self._lock:
-                changes, listeners = self._engine.take_state_changes(), list(self._listeners)
-                if not changes:
-                    self._is_telling = False
+                if self._is_telling:
                     return
-            for state in changes:
-                for listener in listeners:
-                    call_back(f"event=listener_failed state={state.value}", listener, state)
+                is_teller = self._is_telling = True
+            while True:
+                with self._lock:
+                    changes, listeners = self._engine.take_state_changes(), list(self._listeners)
+                    if not changes:
+                        is_teller = self._is_telling = False
+                        return
+                for state in changes:
+                    for listener in listeners:
+                        call_back(f"event=listener_failed state={state.value}", listener, state)
+        finally:
+            if is_teller:  # it was interrupted
+                self._is_telling = False
 
 
 def _always() -> bool:

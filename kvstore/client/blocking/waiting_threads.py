@@ -58,22 +58,29 @@ class WaitingThreads:
         self._sleeps_until = 0.0
         self._is_changed = False  # descriptors came or went since then
         engine.connections.on_descriptor = self._on_descriptor
+        engine.on_mend = self._forget_descriptors
+
+    def _forget_descriptors(self) -> None:
+        self._descriptors = {self._alarm_descriptor}
+        self.interrupt()
+        self.alarm()
 
     def _on_descriptor(self, descriptor: int, is_open: bool) -> None:
         self._is_changed = True
         if is_open:
             self._descriptors.add(descriptor)
             self._poll.register(descriptor, select.POLLIN)
-        else:
+        elif descriptor in self._descriptors:  # otherwise it was forgotten
             self._descriptors.remove(descriptor)
             self._poll.unregister(descriptor)
 
     def interrupt(self) -> None:
         """Prepares for sleep() in a signal handler, while its thread is in sleep() already: a poll object
         cannot be entered twice."""
-        self._poll = select.poll()
+        poll = select.poll()
         for descriptor in self._descriptors:
-            self._poll.register(descriptor, select.POLLIN)
+            poll.register(descriptor, select.POLLIN)
+        self._poll = poll
 
     def fall_asleep(self, now: float, deadline: float) -> float:
         """Prepares for sleep(), under the lock. Returns when the thread has to wake at the latest."""

@@ -55,12 +55,12 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         client, watch = self._client, self._watch
         timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
         deadline = time.monotonic() + timeout_seconds
-        with client._lock:
-            client._check_usable()
-            now = time.monotonic()
-            client._engine.watches.start(watch, now)
-            client._send(now)
         try:
+            with client._lock, client._engine.guarded():
+                client._check_usable()
+                now = time.monotonic()
+                client._engine.watches.start(watch, now)
+                client._send(now)
             while not self._has_begun_or_ended():
                 if time.monotonic() >= deadline:
                     raise client._engine.core.links.why_unserved()
@@ -190,7 +190,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         if client._is_barred():  # a signal handler interrupted the client, which has to finish first
             threading.Thread(target=self.cancel, name="assent-client-cancel").start()
             return
-        with client._lock:
+        with client._lock, client._engine.guarded():
             if self._watch.phase is Phase.ENDED:
                 return
             client._engine.watches.cancel(self._watch)
@@ -215,7 +215,7 @@ class BlockingWatch(_Following[WatchBatch]):
         client = self._client
         self._check_process()
         self._check_thread()
-        with client._lock:
+        with client._lock, client._engine.guarded():
             now = time.monotonic()
             client._engine.watches.request_progress(self._watch, now)
             client._send(now)
@@ -229,7 +229,11 @@ class BlockingWatch(_Following[WatchBatch]):
             client._send(now)
 
     def _take(self) -> WatchBatch | None:
-        return self._client._engine.watches.take(self._watch, time.monotonic())
+        try:
+            return self._client._engine.watches.take(self._watch, time.monotonic())
+        except BaseException:
+            self._client._engine.mend()
+            raise
 
     def _has_item(self) -> bool:
         return bool(self._watch.queue)

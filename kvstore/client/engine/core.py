@@ -16,8 +16,6 @@ import random
 from bisect import insort
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
-from itertools import takewhile
-from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import errors, protocol
@@ -25,8 +23,9 @@ from kvstore.client.arguments import wrong
 from kvstore.client.engine.batching import encode_frame, split_frames
 from kvstore.client.engine.connection import NEVER
 from kvstore.client.engine.links import Link, Links, LinkState, Verdict, Wire
-from kvstore.client.engine.pending import PendingCalls
+from kvstore.client.engine.pending import PendingCalls, restore_order
 from kvstore.client.engine.session import Session
+from kvstore.client.engine.settling import Settling
 from kvstore.client.engine.standing import Standing
 from kvstore.client.engine.timeouts import CHECK_SECONDS, GRACE_SECONDS, SHUN_SECONDS, SLOW_SECONDS
 from kvstore.client.errors import KeyRefused, RevisionWentBack
@@ -43,7 +42,6 @@ from kvstore.client.ops.call import (
 from kvstore.client.ops.kv import close_session_call, open_session_call
 from kvstore.client.results import State, decode_status
 from kvstore.protocol import channels
-from kvstore.protocol.node_names import EXPECTED, is_name
 from kvstore.protocol_codes import LIMIT_TEXT
 
 if TYPE_CHECKING:
@@ -55,10 +53,7 @@ FIRST_PAUSE_SECONDS: Final = 0.01
 MAX_PAUSE_SECONDS: Final = 0.05
 MAX_HOLD_SECONDS: Final = 1.0
 FAR_SECONDS: Final = 0.05  # if the cluster takes longer to open a session, nobody waits until it is closed
-READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
 RESTED_SECONDS: Final = 60.0  # without a write; the cluster may have closed the session to make room
-
-_sequence_of = attrgetter("sequence")
 
 
 class ClientCore:
@@ -90,6 +85,7 @@ class ClientCore:
         self._has_pinned = False  # a pinned call may be waiting, in its link
         self._named: list[Call] = []  # wait until a link to their node is found
         self._pending_calls = PendingCalls(max_outstanding * QUEUE_FACTOR)
+        self._settling = Settling(self.submit, self.give_up)
         self._in_flight = 0  # calls pending on links
         self._max_in_flight = max_outstanding
         self._pause_seconds = FIRST_PAUSE_SECONDS
@@ -112,6 +108,15 @@ class ClientCore:
         cluster or an older store are still refused."""
         self.links.cluster_id = former.links.cluster_id
         self.revision = former.revision
+
+    def replace(self, torn: ClientCore, calls: list[Call]) -> None:
+        """Takes the place of a core that an exception has left half changed. `calls` are to follow."""
+        self.succeed(torn)
+        self.links.inherit(torn.links)
+        self.counters.update(torn.counters)
+        self._standing, self.state_changes = torn._standing, torn.state_changes
+        self._session, self._wrote_at, self._holds = torn._session, torn._wrote_at, torn._holds
+        self._session.keep_only({call.sequence for call in calls if call.sequence and not call.done})
 
     def hold_back(self, now: float) -> None:
         """Sends nothing but pinned calls until let_go(), or for MAX_HOLD_SECONDS."""
@@ -137,20 +142,8 @@ class ClientCore:
         """The number of the last call that was taken."""
         return self._pending_calls.serial
 
-    def pin(self, call: Call, endpoint: str) -> None:
-        """Makes a call one for a single node. Raises ValueError if `endpoint` is invalid.
-
-        One of the client's own endpoints means whichever node answers there. Any other that a member
-        advertises means that member, and so does `node://` with its name.
-        """
-        if isinstance(endpoint, str) and endpoint.startswith(channels.NODE_SCHEME):
-            call.node = endpoint.removeprefix(channels.NODE_SCHEME)
-            if not is_name(call.node):
-                raise ValueError(f"endpoint: {endpoint!r} names no node: expected {EXPECTED}")
-            return
-        link = call.pinned = self.links.pin(endpoint)
-        if link.endpoint not in self.links.configured:
-            call.node = self.links.relayed.name_at(link.endpoint)
+    def open_calls(self) -> list[Call]:
+        return self._pending_calls.all()
 
     def submit(self, call: Call, now: float) -> None:
         """Takes a call, which leaves at the next flush(). If this raises, the call was not taken."""
@@ -165,11 +158,27 @@ class ClientCore:
         if call.pinned is not None:
             self._submit_pinned(call, call.pinned, now)
             return
+        if self._session.doubted and call.kind == protocol.READ and not call.is_internal:
+            self._pending_calls.queue(call, self._settling.reads)
+            return
         self._pending_calls.queue(call, self._queues[call.kind])
         if not self.links.needs_leader and call.kind not in FOR_FOLLOWERS:
             self._need_leader(now)
         if self.links.believed_leader is None and self.links.search_at is None:
             self.start(now)
+
+    def adopt(self, call: Call, now: float) -> None:
+        """Takes a call of the core that this one replaces. A pinned call ends with its connection."""
+        if call.pinned is None:
+            self.submit(call, now)
+        else:
+            self._pending_calls.admit(call)
+            self._finish(call, error=self.links.why_lost(call, call.pinned))
+
+    def give_up(self, call: Call) -> None:
+        """Ends a call for which nobody waits any more, as its deadline would."""
+        if call in self._pending_calls and not call.done:
+            self._expire(call)
 
     def _submit_pinned(self, call: Call, link: Link, now: float) -> None:
         if link.is_connecting and link.connection.refused:
@@ -199,10 +208,12 @@ class ClientCore:
         large."""
         if self._has_pinned:
             self._flush_pinned(now)
+        if self._settling.reads and (reads := self._settling.release(self._session, now)):
+            self._queues[protocol.READ].extend(reads)
         if now < self._paused_until or not self._queues:
             return
         for kind, queue in list(self._queues.items()):
-            link = self._route(kind, now)
+            link = self.links.route(kind, now)
             if link is not None:
                 self._flush_queue(link, kind, queue, now)
                 if not queue:
@@ -236,17 +247,6 @@ class ClientCore:
                     if not call.done:
                         self._send(link, call.kind, [call], now)
         self._has_pinned = bool(self._named) or any(link.waiting for link in self.links.all)
-
-    def _route(self, kind: int, now: float) -> Link | None:
-        """Returns the link for calls of this kind, or None if they have to wait."""
-        if kind == protocol.READ and self.links.prefers_near and (link := self.links.near(now)) is not None:
-            return link
-        link = self.links.for_kind(kind)
-        if link is None and kind == protocol.READ:
-            # Any node may reach a leader of which this client has not heard.
-            is_overdue = self.links.search_seconds(now) > READ_ELSEWHERE_SECONDS
-            return self.links.first_ready() if is_overdue else None
-        return link
 
     def _flush_queue(self, link: Link, kind: int, queue: deque[Call], now: float) -> None:
         room = self._max_in_flight - self._in_flight
@@ -504,9 +504,12 @@ class ClientCore:
         if self.links.search_at is None:
             self.links.close_spare()
 
+    def _all_queues(self) -> list[Sequence[Call]]:
+        return [*self._queues.values(), self._named, self._settling.reads]
+
     def _end_all_calls(self) -> None:
         """No node accepts this client any more. A change that was sent before may have been applied."""
-        for call in [call for queue in (*self._queues.values(), self._named) for call in queue]:
+        for call in [call for queue in self._all_queues() for call in queue]:
             if not call.is_internal:
                 rejection = self.links.rejection
                 unknown = errors.OutcomeUnknown(str(rejection)) if call.may_be_applied else None
@@ -732,10 +735,7 @@ class ClientCore:
                 call.pinned.waiting.append(call)  # in any order: pinned calls are sent one by one
         writes = self._queues.get(protocol.WRITE)
         if writes and writes[0].sequence:  # frames are refused one after the other, the oldest first
-            sent = sorted(takewhile(_sequence_of, writes), key=_sequence_of, reverse=True)
-            for _ in sent:
-                writes.popleft()
-            writes.extendleft(sent)
+            restore_order(writes)
 
     def _pause(self, now: float) -> None:
         """Backs off: pauses sending briefly, and longer each time, until a node answers."""
@@ -745,7 +745,13 @@ class ClientCore:
 
     def _finish(self, call: Call, value: Any = None, *, error: Exception | None = None) -> None:
         if call.sequence:
-            self._session.answered(call.sequence)
+            session = self._session
+            if error is None:
+                if session.doubted:
+                    session.note_applied(call.sequence)
+            elif isinstance(error, errors.MaybeApplied) and not (call.is_internal or call.done):
+                session.doubt(call.sequence)
+            session.answered(call.sequence)
         if not call.done:
             self._pending_calls.finish(call, value, error)
 
@@ -764,7 +770,7 @@ class ClientCore:
                 self._finish(call, error=errors.ClientClosed())
             self.links.close(link)
         self.links.search_at = self._check_at = None
-        for queue in (*self._queues.values(), self._named):
+        for queue in self._all_queues():
             for call in queue:
                 unknown = errors.OutcomeUnknown("the client was closed before the outcome was known")
                 self._finish(call, error=unknown if call.may_be_applied else errors.ClientClosed())

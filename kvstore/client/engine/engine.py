@@ -9,21 +9,27 @@ May know: these three parts, and time as it is passed in. A client drives it in 
 
 Each step defers any work that can wait to the next step. So a request leaves before anything else is looked
 at, and a caller has its answer before the rest is read.
+
+A signal handler may raise between any two lines of the engine, as Ctrl-C does. No part guards against that.
+Instead, mend() replaces all three, and keeps only what an interrupt cannot spoil: the session's numbers, the
+open calls and the queues of the watches. To these it is as if all connections had ended.
 """
 
 from __future__ import annotations
 
 import random
 import select
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from kvstore.client.engine.core import ClientCore
 from kvstore.client.engine.program import this_program
 from kvstore.client.engine.sockets import Connections
-from kvstore.client.engine.watches import Watches
+from kvstore.client.engine.watches import Watch, Watches
+from kvstore.client.ops.call import CHANGES, Call
 from kvstore.client.results import State
-from kvstore.errors import ClientClosed, SystemUnsupported
+from kvstore.errors import ClientClosed, EmptyKey, Overloaded, SystemUnsupported, WatchRangeEmpty
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
@@ -32,6 +38,7 @@ if TYPE_CHECKING:
 _MAX_ROUNDS: Final = 8  # of run_until_idle(), before its caller may do something else
 LINGER_SECONDS: Final = 0.25
 _NEVER: Final = float("inf")
+_REFUSALS: Final = ClientClosed, Overloaded, EmptyKey, WatchRangeEmpty  # raised before anything is changed
 
 
 class Engine:
@@ -61,18 +68,34 @@ class Engine:
         self.watches = Watches(self.core, self.connections, has_keys=keys is not None)
         self.looked_at = 0.0  # when the sockets were last looked at
         self._reports_seen = 0  # how many reports the sockets had made when it last sent
+        self.on_mend: Callable[[], None] = lambda: None  # must forget all descriptors, and look again soon
+        self._max_outstanding, self._has_keys = max_outstanding, keys is not None
+        self._is_closed = False
+        self._is_torn = False  # mend() has begun and not ended, because it was interrupted, too
+        self._stranded_calls: dict[Call, None] = {}  # empty unless it is torn
+        self._stranded_watches: dict[Watch, None] = {}
 
     def send(self, now: float) -> None:
         """Sends what can be sent. Call run_until_idle() before waiting for a descriptor."""
-        self._reports_seen = self.connections.reported
-        self.watches.on_time(now)
-        self.core.flush(now)
+        try:
+            if self._is_torn:
+                self.mend()
+            self._reports_seen = self.connections.reported
+            self.watches.on_time(now)
+            self.core.flush(now)
+        except BaseException:
+            self.mend()
+            raise
 
     def hear(self, descriptor: int, now: float) -> bool:
         """Takes the first frame of answers at a readable descriptor. Returns False if there was none. The
         rest is for run_until_idle()."""
         self.looked_at = now
-        return self.connections.take_first(descriptor)
+        try:
+            return self.connections.take_first(descriptor)
+        except BaseException:
+            self.mend()
+            raise
 
     def run_until_idle(self, now: float) -> float:
         """Reads what arrived, does what is due and sends what can be sent, until nothing is left to do.
@@ -81,15 +104,21 @@ class Engine:
         rounds.
         """
         self.looked_at = now
-        for _ in range(_MAX_ROUNDS):
-            self.connections.drain()
-            if self.connections.reported == self._reports_seen:
-                due_at = self._next_deadline()
-                if due_at > now:
-                    return min(due_at, self.connections.retry_at)
-                self.core.on_time(now)
-            self.send(now)
-        self.core.on_time(now)  # deadlines are kept even if something arrives in each round
+        try:
+            if self._is_torn:
+                self.mend()
+            for _ in range(_MAX_ROUNDS):
+                self.connections.drain()
+                if self.connections.reported == self._reports_seen:
+                    due_at = self._next_deadline()
+                    if due_at > now:
+                        return min(due_at, self.connections.retry_at)
+                    self.core.on_time(now)
+                self.send(now)
+            self.core.on_time(now)  # deadlines are kept even if something arrives in each round
+        except BaseException:
+            self.mend()
+            raise
         return now
 
     def _next_deadline(self) -> float:
@@ -104,11 +133,66 @@ class Engine:
         return changes
 
     def close(self) -> None:
+        if self._is_torn:
+            self.mend()
+        self._is_closed = True
         if self.core.is_far:  # nobody waited for answers, so the last calls may not have left yet
             self.connections.linger_seconds = LINGER_SECONDS
         self.watches.close(ClientClosed())
         self.core.close()
         self.connections.close_all()
+
+    # -- interrupts ----------------------------------------------------------------------------------------
+
+    @contextmanager
+    def guarded(self) -> Iterator[None]:
+        """Surrounds a direct use of the core or the watches. Hot paths call on_exception() themselves."""
+        try:
+            yield
+        except BaseException as error:
+            self.on_exception(error)
+            raise
+
+    def on_exception(self, error: BaseException) -> None:
+        if not isinstance(error, _REFUSALS):
+            self.mend()
+
+    def mend(self) -> None:
+        """Replaces the parts after an exception has passed through them. It may be interrupted itself."""
+        if self._is_closed or self.connections.private is not None:
+            return  # a private wire is in a node, where no signal handler raises
+        self._is_torn = True
+        self._stranded_calls.update(dict.fromkeys(self.core.open_calls()))
+        self._stranded_watches.update(dict.fromkeys(self.watches.active()))
+        # Writes that were sent come first, in the order of their sequences.
+        calls = sorted(self._stranded_calls, key=lambda call: call.sequence or _NEVER)
+        self.on_mend()
+        connections = self.connections.replacement()
+        endpoints, rng = self.core.links.configured, self.core.links.rng
+        core = ClientCore(endpoints, connections, rng=rng, max_outstanding=self._max_outstanding)
+        core.replace(self.core, calls)
+        core.links.why_unknown = connections.why_unknown
+        watches = Watches(core, connections, has_keys=self._has_keys)
+        watches.has_room, watches.on_users = self.watches.has_room, self.watches.on_users
+        self.connections, self.core, self.watches, self._reports_seen = connections, core, watches, -1
+        core.counters["interrupts"] += 1
+        for call in calls:
+            self._adopt(call)
+        for watch in self._stranded_watches:
+            watches.adopt(watch, self.looked_at)
+        if core.links.search_at is None:
+            core.start(self.looked_at)
+        self._is_torn, self._stranded_calls, self._stranded_watches = False, {}, {}
+
+    def _adopt(self, call: Call) -> None:
+        """A write keeps its sequence, so the cluster applies it once, whatever became of it before."""
+        if call.done:
+            call.callback(call)  # perhaps for the second time
+            return
+        if call.kind in CHANGES and (call.sequence or call.encode is None):
+            call.may_be_applied = True
+        call.link = None
+        self.core.adopt(call, self.looked_at)
 
     # -- reports of the sockets --------------------------------------------------------------------------
 

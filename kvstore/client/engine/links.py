@@ -39,9 +39,10 @@ from kvstore.errors import (
     Throttled,
     Unreachable,
 )
-from kvstore.protocol.channels import request_head
+from kvstore.protocol.channels import NODE_SCHEME, request_head
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint, with_scheme
+from kvstore.protocol.node_names import EXPECTED, is_name
 from kvstore.protocol_codes import CLIENTS, LIMIT_TEXT
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
 __all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Verdict", "Wire"]
 
 MAX_LINKS: Final = 32  # without relayed links
+READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
 
 
 class Wire(Protocol):
@@ -117,6 +119,11 @@ class Links:
         self._search_began_at = 0.0
         self._interval_seconds = timeouts.SEARCH_SECONDS
 
+    def inherit(self, former: Links) -> None:
+        """Takes the settings of the links that these replace, and the members that they knew."""
+        self.reads_near, self.program, self.key_file = former.reads_near, former.program, former.key_file
+        self._member_endpoints = former._member_endpoints
+
     # -- who is there ----------------------------------------------------------------------------------
 
     def leader(self) -> Link | None:
@@ -129,6 +136,17 @@ class Links:
         if kind in FOR_ANY_NODE:
             return self.first_ready()
         return self.for_reads() if kind == protocol.READ else self.leader()
+
+    def route(self, kind: int, now: float) -> Link | None:
+        """Returns the link for calls of this kind, or None if they have to wait."""
+        if kind == protocol.READ and self.prefers_near and (link := self.near(now)) is not None:
+            return link
+        link = self.for_kind(kind)
+        if link is None and kind == protocol.READ:
+            # Any node may reach a leader of which this client has not heard.
+            is_overdue = self.search_seconds(now) > READ_ELSEWHERE_SECONDS
+            return self.first_ready() if is_overdue else None
+        return link
 
     def for_reads(self) -> Link | None:
         """The link for linearizable reads: to the leader, or to a node that follows it.
@@ -227,6 +245,21 @@ class Links:
         if link is None:
             raise ValueError(f"endpoint: {endpoint!r} would be one more than {MAX_LINKS}")
         return link
+
+    def pin_call(self, call: Call, endpoint: str) -> None:
+        """Makes a call one for a single node. Raises ValueError if `endpoint` is invalid.
+
+        One of the client's own endpoints means whichever node answers there. Any other that a member
+        advertises means that member, and so does `node://` with its name.
+        """
+        if isinstance(endpoint, str) and endpoint.startswith(NODE_SCHEME):
+            call.node = endpoint.removeprefix(NODE_SCHEME)
+            if not is_name(call.node):
+                raise ValueError(f"endpoint: {endpoint!r} names no node: expected {EXPECTED}")
+            return
+        link = call.pinned = self.pin(endpoint)
+        if link.endpoint not in self.configured:
+            call.node = self.relayed.name_at(link.endpoint)
 
     def _find_node(self, name: str | None, endpoint: str | None) -> Link | None:
         """Returns a link to a node that another node named. An endpoint that already leads to that node is

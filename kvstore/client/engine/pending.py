@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from collections import deque
 from heapq import heapify, heappop, heappush
+from itertools import takewhile
+from operator import attrgetter
 from typing import Any, Final
 
 from kvstore.client.ops.call import Call
@@ -20,6 +22,8 @@ from kvstore.errors import Overloaded
 MAX_QUEUED_BYTES: Final = 64 << 20
 _MIN_HEAP_ENTRIES: Final = 1024
 _MIN_QUEUED_CALLS: Final = 64
+
+_sequence_of = attrgetter("sequence")
 
 
 class PendingCalls:
@@ -65,6 +69,13 @@ class PendingCalls:
             queue.extend(waiting)
         queue.append(call)
 
+    def __contains__(self, call: Call) -> bool:
+        return self._open.get(call.serial) is call
+
+    def all(self) -> list[Call]:
+        """Returns the calls whose callbacks have not returned yet, the oldest first."""
+        return list(self._open.values())
+
     def next_deadline(self) -> float | None:
         deadlines = self._deadlines
         while deadlines and deadlines[0][1] not in self._open:
@@ -81,13 +92,23 @@ class PendingCalls:
     def finish(self, call: Call, value: Any, error: Exception | None) -> None:
         """Ends a call, and calls its callback."""
         assert not call.done, f"finished twice: kind {call.kind}, sequence {call.sequence}"
-        call.done = True
-        self._open.pop(call.serial, None)  # the call that opens a session was never admitted
         call.value = value
         call.error = error
+        call.done = True
+        serial = call.serial
         if not call.is_internal:
             self.outstanding -= 1
             self.outstanding_bytes -= call.size_bytes
         if error is not None and not (call.is_paced and isinstance(error, Overloaded)):
             call.release()
         call.callback(call)
+        # This comes last, so that an interrupt leaves no caller waiting for a call that nobody knows.
+        self._open.pop(serial, None)  # the call that opens a session was never admitted
+
+
+def restore_order(writes: deque[Call]) -> None:
+    """Sorts the writes that were sent before, at the front of their queue, by their sequences."""
+    sent = sorted(takewhile(_sequence_of, writes), key=_sequence_of, reverse=True)
+    for _ in sent:
+        writes.popleft()
+    writes.extendleft(sent)

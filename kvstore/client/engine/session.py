@@ -18,7 +18,16 @@ class Session:
     """Owned by the core, which has one at a time. It hands out sequences in order, and they are answered in
     any order."""
 
-    __slots__ = ("_unanswered", "acknowledged_below", "expired", "next_sequence", "nonce", "session_id")
+    __slots__ = (
+        "_settles_from",
+        "_unanswered",
+        "acknowledged_below",
+        "doubted",
+        "expired",
+        "next_sequence",
+        "nonce",
+        "session_id",
+    )
 
     def __init__(self, nonce: bytes) -> None:
         assert len(nonce) == protocol.NONCE_BYTES, f"nonce of {len(nonce)} bytes"
@@ -29,6 +38,9 @@ class Session:
         self._unanswered: set[int] = set()  # sequences handed out whose outcome is not known
         # The lowest unanswered sequence: the cluster may forget the results of all below. It only rises.
         self.acknowledged_below = 1
+        # The highest sequence that ended without a known outcome, and may yet be applied. 0: there is none.
+        self.doubted = 0
+        self._settles_from = 0  # writes from this sequence on acknowledge `doubted`
 
     @property
     def is_open(self) -> bool:
@@ -39,13 +51,31 @@ class Session:
         return bool(self._unanswered)
 
     def take_sequence(self) -> int:
-        """Returns the next sequence, or 0 if the lowest unanswered one must be answered first."""
-        sequence = self.next_sequence
-        if sequence - self.acknowledged_below >= WINDOW:
+        """Returns the next sequence, or 0 if the lowest unanswered one must be answered first.
+
+        A write after one in doubt must acknowledge it. Otherwise the earlier write could be applied later.
+        """
+        sequence, below = self.next_sequence, self.acknowledged_below
+        if sequence - below >= WINDOW or below <= self.doubted:
             return 0
         self.next_sequence = sequence + 1
         self._unanswered.add(sequence)
         return sequence
+
+    def doubt(self, sequence: int) -> None:
+        """A write has ended without a known outcome."""
+        self._settles_from = self.next_sequence
+        self.doubted = max(self.doubted, sequence)
+
+    def note_applied(self, sequence: int) -> None:
+        """The cluster never applies a sequence that an applied write has acknowledged."""
+        if sequence >= self._settles_from:
+            self.doubted = 0
+
+    def keep_only(self, unanswered: set[int]) -> None:
+        """Corrects the record of open sequences, which an interrupt may have left half changed."""
+        self._unanswered = unanswered
+        self.acknowledged_below = min(unanswered, default=self.next_sequence)
 
     def answered(self, sequence: int) -> None:
         """The outcome is known, or the caller was told that it will never be."""

@@ -209,6 +209,7 @@ class Connections:
         # socket.
         self._context.set(zmq.MAX_SOCKETS, MAX_SOCKETS)
         self._connections: dict[int, _Connection] = {}
+        self._unclosed: set[_Connection] = set()  # also those that are half opened or half closed
         self._by_socket: dict[int, _Connection] = {}  # by descriptor
         self._by_monitor: dict[int, int] = {}  # descriptor to number
         self._touched: set[_Connection] = set()  # connections whose sockets must be drained
@@ -243,6 +244,7 @@ class Connections:
         opened = self._make(number, endpoint, kind)
         if opened is None:
             return
+        self._unclosed.add(opened)
         opened.attempt = attempt
         self._connections[number] = opened
         self._by_socket[opened.descriptor] = opened
@@ -298,6 +300,7 @@ class Connections:
         closed.end_reports()
         closed.monitor.close(0)
         closed.socket.close(int(self.linger_seconds * 1000))
+        self._unclosed.discard(closed)
 
     def send(self, connection: int, frame: bytes) -> bool:
         found = self._connections.get(connection)
@@ -530,6 +533,21 @@ class Connections:
         for number in [*self._connections, *self._greetings, *(self.private.streams if self.private else ())]:
             self.close(number)
         self._named_hosts.close()
+
+    def replacement(self) -> Connections:
+        """Closes all sockets, whatever an exception has left of the tables here, and returns an object
+        without any. Whoever waits for the descriptors must have forgotten them."""
+        fresh = Connections(self._sink)
+        fresh._keys, fresh.on_descriptor = self._keys, self.on_descriptor
+        for each in self._unclosed:
+            _end_reports(each.socket, os.getpid())
+            each.end_reports.detach()
+            each.monitor.close(0)
+            each.socket.close(0)
+        for greeting in self._greetings.values():
+            greeting.close()
+        self._named_hosts.close()
+        return fresh
 
 
 def _ignore(_descriptor: int, _is_open: bool) -> None:

@@ -116,6 +116,17 @@ class Watch:
         # A batch without events comes after all events up to its revision, so these were taken.
         return first.revision - bool(first.events)
 
+    def forget_node(self, now: float) -> None:
+        """Keeps only the queue, and derives from it where to go on. A batch is queued before it counts."""
+        if self.queue:
+            self.next_revision = max(self.next_revision, self.queue[-1].revision + 1)
+        if self.key and not self.next_revision:
+            self.is_established = False  # its first page was not taken to the end
+        self.queued_bytes = sum(map(size_bytes_of, self.queue))
+        self.subscriber, self.buffer, self.buffered_bytes = None, [], 0
+        self.attempt += 1
+        self.phase, self.placeless_since = Phase.FULL if self.has_enough else Phase.PLACELESS, now
+
     def leave_out_own_key(self) -> None:
         """Narrows a tree to the keys below its path. Called while the watch is on no node."""
         self.key, self.range_end = below(self.key)

@@ -104,6 +104,15 @@ class Watches:
         watch.placeless_since = now
         self._place(watch, now)
 
+    def adopt(self, watch: Watch, now: float) -> None:
+        """Goes on with a watch of an engine that an exception has left half changed."""
+        if watch.phase is not Phase.ENDED:
+            watch.forget_node(now)
+            self._watches[watch] = None
+            self._tick_at = now
+        if watch.is_established or watch.phase is Phase.ENDED:
+            watch.on_ready()
+
     def take(self, watch: Watch, now: float) -> WatchBatch | None:
         """Returns the next batch, or None if there is none now."""
         if not watch.queue:
@@ -172,8 +181,8 @@ class Watches:
         if watch.phase is Phase.ENDED:
             return
         self._leave(watch)
-        watch.phase = Phase.ENDED
         watch.error = error
+        watch.phase = Phase.ENDED
         if error is None:
             watch.next_revision = watch.revision + 1  # nobody takes what is still queued
             watch.queue.clear()
@@ -416,8 +425,8 @@ class Watches:
         watch.store_revision = max(watch.store_revision, page.revision)
         for batch in page.batches:
             if batch.revision >= watch.next_revision:
-                watch.next_revision = batch.revision + 1
                 self._queue_wanted(watch, batch)
+                watch.next_revision = batch.revision + 1
         if not page.more:
             watch.is_rewound = False
             has_news = page.revision >= watch.next_revision
@@ -612,12 +621,12 @@ class Watches:
             return
         first_revision = watch.next_revision
         watch.sequence = sequence
-        watch.next_revision = revision + 1
         watch.store_revision = max(watch.store_revision, revision)
         queued = len(watch.queue)
         for batch in batches:
             if batch.revision >= first_revision:
                 self._queue_wanted(watch, batch)
+        watch.next_revision = revision + 1  # only now, or an interrupt could make it skip a batch
         if watch.wants_progress and len(watch.queue) == queued:  # a heartbeat, or only unwanted events
             self._queue_progress(watch)
         if watch.has_enough:

@@ -197,11 +197,11 @@ class SharedMethods:
         timeout_seconds: Seconds | None = None,
         **selection: Unpack[Selection],
     ) -> Iterator[on_demand.RangeResult]:
-        """Yields all keys that begin with `prefix`, page by page, as of the first page's revision.
+        """Yields all keys that begin with `prefix`, page by page, all as of one revision.
 
-        There is always at least one page, and the `count` of the first one is that of all keys. With a
-        `sort_by` other than "key" there is only one page, whose `more` says whether it was cut. Each page may
-        take `timeout_seconds`.
+        The `revision` of each page is that one. There is always at least one page, and the `count` of the
+        first one is that of all keys. With a `sort_by` other than "key" there is only one page, whose `more`
+        says whether it was cut. Each page may take `timeout_seconds`.
         """
         pager = Pager(
             [kv.key_prefix(prefix)],
@@ -268,7 +268,7 @@ class SharedMethods:
         """Returns the names directly below a path, in order, with or without a value of their own.
 
         A result has about 32 000 names at most. To continue one that was cut, give its last name as
-        `start_after`.
+        `start_after`, and the `revision` of the first result. Later results name the store's present one.
         """
         call = tree.children_call(path, consistency, limit, start_after, revision)
         if bare := self._bare(path):

@@ -70,12 +70,13 @@ class Pager:
             raise refusal
 
     def took(self, page: RangeResult) -> None:
-        """Takes the answer to next_call()."""
+        """Takes the answer to next_call(), and makes it name the revision that it shows."""
         assert self._spans, "a page after the last one"
         self._is_first = False
         if self._selection.get("sort_by", "key") == "key":
             page._mark_as_page()
-        self._revision = self._revision or page.revision
+        # A node names the store's present revision, also in its answer about an earlier one.
+        page.revision = self._revision = self._revision or page.revision
         key, end = self._spans.popleft()
         if self._left:
             self._left -= len(page.items)

@@ -6,6 +6,7 @@ committed several times. `Answer` is the result for the blocking client, and a f
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -280,10 +281,11 @@ class Txn(Generic[Answer]):
     """A transaction of one client: `client.txn().when(…).then(…).otherwise(…).commit()`.
 
     Each method except commit() returns a new Txn, and leaves this one as it is. If a method is called several
-    times, its arguments add up.
+    times, its arguments add up. A returned Txn that is neither extended nor committed gives a RuntimeWarning
+    when it is dropped.
     """
 
-    __slots__ = ("_ask", "_write", "tree")
+    __slots__ = ("_ask", "_unused", "_write", "tree")
 
     def __init__(
         self,
@@ -291,26 +293,40 @@ class Txn(Generic[Answer]):
         tree: Tree = EMPTY,
         write: Callable[[Call, str, Seconds | None], Answer] | None = None,
     ) -> None:
+        self._unused = ""  # the method that returned this Txn, until it is extended or committed
         self._ask = ask
         self._write = write  # as `ask`, with a message
         self.tree = tree
 
+    def __del__(self) -> None:
+        if method := getattr(self, "_unused", ""):  # an interrupt may have ended __init__()
+            warnings.warn(
+                f"the transaction that {method}() returned was never committed. {method}() changes nothing "
+                f"in place: write `txn = txn.{method}(...)`, and call commit() on the last result",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+
+    def _extended(self, method: str, given: tuple[object, ...], kind: type, tree: Tree) -> Txn[Answer]:
+        self._unused = ""
+        _check_kind(f"{method}()", given, kind)
+        extended = Txn(self._ask, tree, self._write)
+        extended._unused = method
+        return extended
+
     def when(self, *compares: Compare) -> Txn[Answer]:
         """Adds compares. If all of them hold, or if there are none, the operations of `then` are carried
         out."""
-        _check_kind("when()", compares, Compare)
         earlier, then, otherwise = self.tree
-        return Txn(self._ask, Tree(earlier + compares, then, otherwise), self._write)
+        return self._extended("when", compares, Compare, Tree(earlier + compares, then, otherwise))
 
     def then(self, *operations: Operation) -> Txn[Answer]:
-        _check_kind("then()", operations, Operation)
         compares, earlier, otherwise = self.tree
-        return Txn(self._ask, Tree(compares, earlier + operations, otherwise), self._write)
+        return self._extended("then", operations, Operation, Tree(compares, earlier + operations, otherwise))
 
     def otherwise(self, *operations: Operation) -> Txn[Answer]:
-        _check_kind("otherwise()", operations, Operation)
         compares, then, earlier = self.tree
-        return Txn(self._ask, Tree(compares, then, earlier + operations), self._write)
+        return self._extended("otherwise", operations, Operation, Tree(compares, then, earlier + operations))
 
     def commit(
         self,
@@ -324,6 +340,7 @@ class Txn(Generic[Answer]):
         If an operation fails, its error is raised, and nothing was changed. Without any writes, the
         transaction is a read, and may have "local" consistency, as in Client.get().
         """
+        self._unused = ""
         call = transaction_call(self.tree, consistency)
         if message and call.kind == protocol.WRITE:
             if self._write is None:

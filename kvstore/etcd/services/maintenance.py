@@ -163,7 +163,8 @@ async def _checksum(proxy: Proxy, revision: int, caller: Caller) -> tuple[int, i
         async for page in pages:
             now = page.revision
             checksum = crc32(b"".join(map(_RECORD.__mod__, page.items)), checksum)
-    return now, checksum
+    # A page names the revision that it shows, and the header needs the store's.
+    return proxy.client.lowlevel.revision if revision else now, checksum
 
 
 async def snapshot(

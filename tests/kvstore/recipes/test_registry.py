@@ -94,9 +94,10 @@ def test_it_registers_again_after_a_lost_lease(face, other):
     """Its machine was suspended, or an operator revoked the lease."""
     instance = face.do(Registry(face.client(), "/services", ttl_seconds=2).register, "web", "h1:80")
     [former] = other.leases().ids
+    token = instance.token
     other.revoke_lease(former)
-    assert registered(other) == {}
-    wait_for(lambda: registered(other) == {"h1:80": b""} and instance.is_registered)
+    wait_for(lambda: instance.token > token and instance.is_registered)
+    assert registered(other) == {"h1:80": b""}
     assert former not in other.leases().ids
     face.do(instance.deregister)
     assert registered(other) == {} and other.leases().ids == []

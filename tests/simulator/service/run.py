@@ -140,7 +140,7 @@ class ServiceSimulation(Simulation):
         def ask(call: Call, endpoint: str = "") -> Call:
             call.deadline, call.callback = self.schedule.now + DOCTOR_SECONDS, lambda _: None
             if endpoint:
-                client.core.pin(call, endpoint)
+                client.core.links.pin_call(call, endpoint)
             client.core.submit(call, self.schedule.now)
             client.turn()
             self.schedule.run_until(call.deadline + 1, lambda: call.done)

@@ -37,7 +37,7 @@ def test_a_later_call_to_another_node_is_relayed_before_its_deadline(greeting_se
     desk = greeted_after(greeting_seconds)
     desk.pass_time(timeouts.BUSY_SECONDS)
     call = status_call()
-    desk.core.pin(call, "node://b")
+    desk.core.links.pin_call(call, "node://b")
     desk.submit(call, 2.0)
     desk.flush()
     desk.pass_time(1.9)

@@ -94,6 +94,7 @@ def test_what_is_built_is_never_changed() -> None:
         two.tree.operations = ()  # type: ignore[misc]
     with pytest.raises(AttributeError):
         Operation.get("/a").is_write = True  # type: ignore[misc]
+    assert two.commit().kind == protocol.READ
 
 
 def test_only_one_that_may_write_goes_through_the_log(cluster: FakeCluster) -> None:
@@ -273,3 +274,14 @@ def test_a_long_list_is_checked_as_its_records_are(wrong) -> None:
         for each in (items, [*items[:20], wrong]):
             whole = outcome(lambda each=each: decode_range([0, 9, 40, False, each]).items)
             assert whole == outcome(lambda each=each: [*map(decode_key_value, each)])
+
+
+@pytest.mark.parametrize("method", ["when", "then", "otherwise"])
+def test_a_part_that_is_built_and_dropped_warns_at_its_line(cluster: FakeCluster, method: str) -> None:
+    part = Compare.is_absent("/a") if method == "when" else Operation.put("/a", "1")
+    with Client(cluster.endpoints) as client:
+        txn = client.txn().then(Operation.put("/b", "1"))
+        with pytest.warns(RuntimeWarning, match=rf"txn = txn\.{method}") as warned:
+            getattr(txn, method)(part)
+        assert [each.filename for each in warned] == [__file__]
+        assert txn.commit().succeeded and client.get("/a") is None

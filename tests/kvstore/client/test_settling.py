@@ -1,0 +1,115 @@
+"""After a write with an unknown outcome, the same client's next read shows what is final."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvstore import errors, protocol
+from kvstore.client import AsyncClient, Client
+from kvstore.client.engine import settling
+from kvstore.client.engine.session import Session
+from tests.harness.waiting import WAIT_SECONDS, wait_for
+from tests.kvstore.client.fake_server import FakeCluster, Plan
+
+
+@pytest.fixture
+def cluster():
+    with FakeCluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+        client.put("/first", "")
+        yield client
+
+
+def lose_writes(cluster):
+    cluster.nodes["n1"].plan.extend([Plan.LOSE] * 100)
+
+
+def held_up(cluster):
+    """Ends the loss of writes. Returns a function that lets the lost write arrive after all."""
+    node = cluster.nodes["n1"]
+    wait_for(lambda: len(node.plan) < 100)
+    cluster.do(node.plan.clear)
+    late = [each for each in node.seen if each.kind == protocol.WRITE][-1].bodies
+    return lambda: cluster.do(lambda: cluster.commit(node, late))
+
+
+def put_in_doubt(cluster, client):
+    lose_writes(cluster)
+    with pytest.raises(errors.MaybeApplied):
+        client.put("/order", "", timeout_seconds=0.1)
+    return held_up(cluster)
+
+
+@pytest.mark.parametrize("read", [Client.get, Client.prefix, Client.children])
+def test_a_write_that_a_read_did_not_show_is_never_applied(cluster, client, read):
+    revision = client.prefix("/").revision
+    arrive = put_in_doubt(cluster, client)
+    read(client, "/order")
+    arrive()
+    writes = cluster.nodes["n1"].writes()
+    assert client.get("/order") is None and client.prefix("/").revision == revision
+    assert cluster.nodes["n1"].writes() == writes  # only the first read costs a write
+
+
+def test_the_same_holds_with_asyncio(cluster):
+    async def main():
+        async with AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+            await client.put("/first", "")
+            lose_writes(cluster)
+            with pytest.raises(errors.MaybeApplied):
+                await client.put("/order", "", timeout_seconds=0.1)
+            arrive = held_up(cluster)
+            assert await asyncio.gather(client.get("/order"), client.get("/order")) == [None, None]
+            arrive()
+
+    asyncio.run(main())
+    assert cluster.applied(b"/order") == 0
+
+
+@pytest.mark.parametrize("refusal", [protocol.OVERLOADED, protocol.BAD_FRAME, Plan.LOSE])
+def test_a_client_that_cannot_write_still_reads_and_warns(cluster, client, refusal, caplog, monkeypatch):
+    monkeypatch.setattr(settling, "MAX_WAIT_SECONDS", 0.05)
+    put_in_doubt(cluster, client)
+    cluster.nodes["n1"].plan.extend([refusal] * 10_000)
+    assert client.get("/first") and client.get("/first")
+    assert caplog.text.count("event=write_unsettled") == 1
+
+
+def test_an_outage_does_not_end_the_doubt(cluster, client):
+    arrive = put_in_doubt(cluster, client)
+    cluster.lead(None)
+    with pytest.raises(errors.NotApplied):
+        client.get("/order", timeout_seconds=0.2)
+    assert client.get("/first", consistency="local")
+    cluster.lead("n1")
+    assert client.get("/order") is None
+    arrive()
+    assert cluster.applied(b"/order") == 0
+
+
+def test_the_end_of_the_session_settles_the_write(cluster, client, caplog):
+    arrive = put_in_doubt(cluster, client)
+    cluster.expire_session(client._engine.core._session.session_id)
+    assert client.get("/order") is None
+    arrive()
+    assert client.put("/next", "") and cluster.applied(b"/order") == 0
+    assert "write_unsettled" not in caplog.text
+
+
+def test_a_write_after_one_in_doubt_waits_until_it_can_acknowledge_that_one():
+    session = Session(bytes(protocol.NONCE_BYTES))
+    slow, lost, meanwhile = (session.take_sequence() for _ in range(3))
+    session.doubt(lost)
+    session.answered(lost)
+    session.note_applied(meanwhile)
+    assert session.doubted and session.take_sequence() == 0
+    session.answered(slow)
+    session.note_applied(session.take_sequence())
+    assert session.acknowledged_below > lost and not session.doubted
