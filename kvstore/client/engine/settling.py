@@ -68,7 +68,7 @@ def _own_calls() -> tuple[Call, Call]:
     """Returns a barrier and a trial. Transactions without keys need no right, and make no revision."""
     from kvstore.client.ops import txn  # slow to load, and most programs never come here
 
-    calls = txn.writing_call((), (), (), _ignore), read_call(txn.transaction_call(txn.EMPTY).body, _ignore)
+    calls = txn.writing_call([], [], [], _ignore), read_call(txn.transaction_call(txn.EMPTY).body, _ignore)
     for call in calls:
         call.is_internal, call.callback = True, _ignore
     return calls

@@ -186,8 +186,8 @@ class Watches:
         if error is None:
             watch.next_revision = watch.revision + 1  # nobody takes what is still queued
             watch.queue.clear()
+        watch.on_ready()  # first, so that adopt() repeats it after an interrupt
         self._watches.pop(watch, None)  # it may never have been started
-        watch.on_ready()
 
     # -- nodes -------------------------------------------------------------------------------------------
 
