@@ -110,7 +110,11 @@ class Engine:
             for _ in range(_MAX_ROUNDS):
                 self.connections.drain()
                 if self.connections.reported == self._reports_seen:
-                    due_at = self._next_deadline()
+                    due_at, watches_at = self.core.next_deadline(), self.watches.next_deadline()
+                    if due_at is None:
+                        due_at = _NEVER
+                    if watches_at is not None and watches_at < due_at:
+                        due_at = watches_at
                     if due_at > now:
                         return min(due_at, self.connections.retry_at)
                     self.core.on_time(now)
@@ -120,12 +124,6 @@ class Engine:
             self.mend()
             raise
         return now
-
-    def _next_deadline(self) -> float:
-        core_at, watches_at = self.core.next_deadline(), self.watches.next_deadline()
-        if core_at is None:
-            return _NEVER if watches_at is None else watches_at
-        return core_at if watches_at is None or core_at < watches_at else watches_at
 
     def take_state_changes(self) -> list[State]:
         changes = list(self.core.state_changes)

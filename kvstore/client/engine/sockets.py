@@ -359,7 +359,8 @@ class Connections:
 
     def drain(self) -> None:
         """Reports what arrived at the touched sockets. A socket that still has more stays touched."""
-        self._named_hosts.seek()
+        if self._named_hosts.descriptor >= 0:  # otherwise no name was ever looked up
+            self._named_hosts.seek()
         if self._greetings:
             self._take_greetings()
         if self._noticed or self._missing or self._unusable:

@@ -675,7 +675,8 @@ class Watches:
                     self._on_rights(watch, call)
                 elif watch.attempt == attempt and watch.phase is Phase.POLLING:
                     self._on_poll(watch, call, now)
-        self._ask_put_off(now)
+        if self._put_off:
+            self._ask_put_off(now)
         if self._tick_at is not None and now >= self._tick_at:
             # A process that was stopped or blocked has yet to read what came meanwhile. But one that always
             # looks late must find a silent node, too.
