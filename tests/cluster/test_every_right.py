@@ -364,3 +364,16 @@ def test_each_call_of_etcd_is_refused(world: World) -> None:
                 command = f"stream 1 {path}" if path in streams else path
                 [answer] = answers(world.url, f"{command} {body}", token=token)
                 assert "etcdserver: permission denied" in answer, (name, path)
+
+
+@pytest.mark.parametrize("name", ["nobody", "reader"])
+def test_a_user_needs_no_right_to_settle_an_unknown_outcome(
+    world: World, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with Client(world.cluster.endpoints, keys=world.keys[name], timeout_seconds=WAIT_SECONDS) as client:
+        with pytest.raises(PermissionDenied):
+            client.put("/app/a", "mine")
+        session = client._engine.core._session
+        session.doubt(session.next_sequence - 1)  # as if that answer had been lost
+        assert client.txn().commit().revision == world.root.txn().commit().revision
+        assert not session.doubted and "write_unsettled" not in caplog.text

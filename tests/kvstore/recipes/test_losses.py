@@ -116,8 +116,8 @@ def test_is_held_is_never_true_for_what_is_lost_and_never_false(client, kind):
     held = HOLDERS.get(kind, register)(client, None)
     guard = held.is_held()
     with pytest.warns(RuntimeWarning, match="only the cluster decides"):
-        assert client.txn().when(*filter(None, [guard])).tree.compares == (guard,)
-    assert client.txn().when(guard).commit().succeeded
+        guarded = client.txn().when(*filter(None, [guard]))
+    assert guarded.tree.compares == (guard,) and guarded.commit().succeeded
     client.revoke_lease(*client.leases().ids)
     wait_for(lambda: held.lost.is_set() or held.token > guard.operand)
     with pytest.raises(NotHeld, match="compare for when"):
