@@ -134,12 +134,12 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _items(self) -> Items:
         if self._copy is None:
             raise RuntimeError("this cache is empty until start() has read the keys")
-        self._look()
+        self._revive()
         if self._void is not None:
             raise self._void.with_traceback(None)
         return self._copy
 
-    def _look(self) -> None:
+    def _revive(self) -> None:
         """Each look of the program restarts the following in a forked child, and in another event loop."""
         if self._copy is None or self._end is not None or (self._starting_in and self._is_starting()):
             return
@@ -218,12 +218,12 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     @property
     def revision(self) -> int:
         """All changes up to this revision are in the cache."""
-        self._look()
+        self._revive()
         return self._revision
 
     def age_seconds(self) -> float:
         """Returns how long ago the cache certainly had all changes. It asks the cluster every 5 seconds."""
-        self._look()
+        self._revive()
         return monotonic() - self._fresh_at
 
     # -- waiting -------------------------------------------------------------------------------------------
@@ -562,9 +562,12 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             self._proof.note(event.key, item)
         if events:
             self._accept(items, batch.revision)
+        file = self._file if events else None
+        if file is not None:
+            file.note_change()  # first, for a thread that closes the cache as soon as it sees the revision
         self._copy, self._revision = items, max(self._revision, batch.revision)
-        if events and self._file is not None:
-            self._file.note_change()
+        if file is not None:
+            file.note_change()  # and again, in case that thread has saved the former state meanwhile
         self._note_freshness()
         self._bell.ring()
         yield from self._report(changes)

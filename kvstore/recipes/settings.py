@@ -148,7 +148,7 @@ class Settings(Generic[Face, Model]):
     @property
     def error(self) -> str | None:
         """Why the newest keys are not used; None if they are."""
-        self._cache._look()
+        self._cache._revive()
         return self._cache.error
 
     def age_seconds(self) -> float:

@@ -19,6 +19,7 @@ from tests.harness.process_cluster import ProcessCluster
 from tests.kvstore.archive.world import records
 
 STEPS = 4
+ROUND_SECONDS = 1  # in which an archiver writes a file
 WATCHED_SECONDS = 10  # this long, a node that must not serve is asked to
 
 
@@ -165,11 +166,11 @@ class Story:
             revision = copy.put(foreign := self.new_keys("copy", 60))
             archiver = there.start(*schedule(archive))
             give_time(lambda: archiver.poll() is not None or has_reached(there, archive, revision))
-            time.sleep(2)  # the archive may have had that revision before
+            time.sleep(2 * ROUND_SECONDS)  # the archive may have had that revision before
         self.start_archivers()
         for _ in range(self.draw.randint(1, 4)):  # its files begin and end among those of the copy
             self.write()
-            time.sleep(1)
+            time.sleep(ROUND_SECONDS)
         return self.judge(archive, copied, foreign)
 
     def judge(self, archive, copied, foreign):

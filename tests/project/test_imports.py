@@ -231,7 +231,7 @@ TABLE = {
     "kvstore/recipes/uwsgi_master.py": Room(("kvstore.client",), PURE | {"os", "sys", "uwsgidecorators"}),
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.durable_files"),
-        PURE | {"msgpack", "os", "threading", "time"},
+        PURE | {"fcntl", "sys", "msgpack", "os", "threading", "time"},
     ),
     # Schedules also know calendars, the machine's clocks and its name.
     "kvstore/recipes/schedules": Room(
