@@ -87,9 +87,10 @@ def test_two_runs_bring_keys_in_their_order_and_leases_with_their_ids(both: Both
     both.assert_equal()
     assert EtcdSide(both.etcd).lease_ttl(lease) == 600
     assert "0 put and 0 deleted" in both.export()
-    both.etcd.ask("lease/revoke", ID=str(lease))  # as if it had run out
+    both.etcd.ask("lease/revoke", ID=str(lease))
+    assert "the deleted key /lock/a" in both.export(code=REFUSED)
     both.ours.cluster.raise_revision(5000)
-    assert "--bump-revision 1000005000 --mark-compacted" in both.export()
+    assert "--bump-revision 1000005000 --mark-compacted" in both.export("--replace")
     both.assert_equal()
 
 
@@ -144,12 +145,40 @@ def test_a_run_that_is_interrupted_or_disturbed_says_so_and_the_next_ends_it(bot
         (lambda: both.ours.put("/c", "late"), NOT_EQUAL),
         (lambda: both.ours.delete("/b"), NOT_EQUAL),
         (lambda: both.ours.users.add("late"), NOT_EQUAL),
-        (lambda: both.etcd.ask("auth/role/add", name="theirs"), NOT_EQUAL),
         (lambda: both.ours.revoke_lease(7), 0),  # leases go on ending when the writers have stopped
     ):
         monkeypatch.setattr(Mirror, "copy_all", lambda self, late=late: (copy_all(self), late()))
         assert ("equals this" in both.export(code=code)) == (not code)
+    assert "the key /leased, whose lease a client may hold" in both.export(code=REFUSED)
+    role = {"name": "theirs"}
+    monkeypatch.setattr(
+        Mirror, "copy_all", lambda self: (copy_all(self), both.etcd.ask("auth/role/add", **role))
+    )
+    both.export("--replace", code=NOT_EQUAL)
+    assert "the role theirs" in both.export(code=REFUSED)
     both.assert_equal()
+
+
+def test_rights_and_leases_stay_as_clients_of_etcd_have_left_them(both: Both) -> None:
+    both.ours.users.add("role:app", write_prefix="/app/")
+    both.ours.users.add("web")
+    both.ours.users.include("web", "role:app")
+    both.ours.grant_lease(600, id=7)
+    both.export("--prepare")
+    both.etcd.ask("auth/user/add", name="root", password="secret")
+    both.etcd.ask("auth/user/grant", user="root", role="root")
+    both.ours.users.add("late")
+    both.export()
+    both.etcd.ask("lease/grant", ID="8", TTL=600)
+    both.export()
+    assert EtcdSide(both.etcd).leases() == {7, 8}
+    both.etcd.ask("lease/revoke", ID="7")
+    both.etcd.ask("auth/user/revoke", name="web", role="app")
+    for words in ((), ("--prepare",)):
+        assert "such as the user web, the lease 7." in both.export(*words, code=REFUSED)
+    assert not read_accounts(both.etcd).users["web"] and EtcdSide(both.etcd).leases() == {8}
+    both.export("--replace")
+    assert read_accounts(both.etcd).users["web"] == {"app"} and EtcdSide(both.etcd).leases() == {7}
 
 
 def test_users_come_with_their_rights_and_can_be_given_passwords(both: Both) -> None:

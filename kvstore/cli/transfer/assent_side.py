@@ -12,9 +12,11 @@ from kvstore.cli import output
 from kvstore.cli.transfer.comparison import Row
 from kvstore.cli.transfer.mirror import KeyLost, Put, chunks
 from kvstore.client import AsyncClient, Client, KeyValue, Operation
+from kvstore.client.history.stamps import stamps_steps
+from kvstore.client.history_results import Stamp
 from kvstore.client.ops.leases import ownerless_grant_steps
-from kvstore.errors import BadRequest, Compacted, KeyNotFound, LeaseExists, LeaseNotFound
-from kvstore.protocol_codes import MAX_KEEPALIVES
+from kvstore.errors import BadRequest, Compacted, KeyNotFound, LeaseExists, LeaseNotFound, UpgradeNeeded
+from kvstore.protocol_codes import MAX_KEEPALIVES, MAX_MESSAGE_BYTES, MAX_PUT_BYTES
 
 ALL: Final = b"\x00", b"\x00"  # the range of all keys
 PAGE_KEYS: Final = 4000
@@ -47,7 +49,7 @@ class AssentSide:
         self.client = client
         self._connect = connect
         self._hides_alarms = hides_alarms
-        self.written: set[int] = set()  # the revisions of its puts
+        self.signature = ""  # the message of its puts
         self._runner = asyncio.Runner()
         self._stack = AsyncExitStack()
         self._writer: AsyncClient | None = None
@@ -120,11 +122,33 @@ class AssentSide:
         repeats. The next comparison finds such a key, and from then on each write waits for the last."""
         for together in [revisions] if self._keeps_order else [[puts] for puts in revisions]:
             try:
-                numbers = self._for_each(_commit, together)
+                numbers = self._for_each(self._signed_commit, together)
             except (KeyNotFound, LeaseNotFound):
                 raise KeyLost from None
-            self.written.update(numbers)
             self._keeps_order &= numbers == sorted(numbers)
+
+    async def _signed_commit(self, client: AsyncClient, puts: Sequence[Put]) -> int:
+        key, value, lease = puts[0]
+        try:
+            if len(key) + len(value or b"") + MAX_MESSAGE_BYTES < MAX_PUT_BYTES:
+                return await _commit(client, puts, self.signature)
+            # The largest values leave no room for a message, so a second put signs them.
+            revision = await _commit(client, puts, "")
+            await _commit(client, [Put(key, None, lease)], self.signature)
+            return revision
+        except UpgradeNeeded:  # cluster version 2 has no messages
+            self.signature = ""
+            return await _commit(client, puts, "")
+
+    def select(self, versions: Iterable[tuple[bytes, int]], *, is_signed: bool) -> Iterator[bytes]:
+        """Takes keys with revisions. Yields those whose put has the signature, or those whose put has not."""
+        for some in chunks(versions):
+            stamps: Sequence[Stamp | None] = [None] * len(some)
+            with suppress(UpgradeNeeded):
+                stamps = self.client.lowlevel.run(stamps_steps(some))
+            for (key, _), stamp in zip(some, stamps, strict=True):
+                if bool(stamp and stamp.message and stamp.message == self.signature) == is_signed:
+                    yield key
 
     def delete(self, keys: Sequence[bytes]) -> None:
         self.client.txn().then(*map(Operation.delete, keys)).commit()
@@ -156,13 +180,14 @@ class AssentSide:
             self.client.compact(revision)
 
 
-async def _commit(client: AsyncClient, puts: Sequence[Put]) -> int:
+async def _commit(client: AsyncClient, puts: Sequence[Put], message: str) -> int:
     """Returns the revision."""
     if len(puts) == 1:  # only a plain put has room for the largest values
         key, value, lease = puts[0]
-        return (await client.put(key, value or b"", lease=lease, ignore_value=value is None)).revision
+        put = client.put(key, value or b"", lease=lease, ignore_value=value is None, message=message)
+        return (await put).revision
     operations = (
         Operation.put(key, value or b"", lease=lease, ignore_value=value is None)
         for key, value, lease in puts
     )
-    return (await client.txn().then(*operations).commit()).revision
+    return (await client.txn().then(*operations).commit(message=message)).revision

@@ -140,12 +140,25 @@ class Comparison:
         """Yields the keys that only the target has, with their leases."""
         return self._database.execute(f"SELECT key, lease FROM target WHERE {_IS_EXTRA}")
 
-    def differing_keys(self) -> Iterator[tuple[bytes, int]]:
-        """Yields the keys that have another value or lease in the target, with the revision of the put."""
+    def own_leased_keys(self) -> Iterator[tuple[bytes, int, int]]:
+        """Yields those among them that have a lease, with that and the revision of the put."""
+        return self._database.execute(f"SELECT key, lease, modified FROM target WHERE lease AND {_IS_EXTRA}")
+
+    def changing_keys(self) -> Iterator[tuple[bytes, int]]:
+        """Follows plan(). Yields the keys that get another value, lease or place, each with its revision.
+
+        A key also changes its place if an older one is created anew behind it.
+        """
         return self._database.execute(
             "SELECT key, target.modified FROM source JOIN target USING (key) "
-            "WHERE source.digest != target.digest OR source.lease != target.lease"
+            "WHERE source.digest != target.digest OR source.lease != target.lease "
+            "OR target.created >= "
+            "(SELECT min(created) FROM wanted JOIN target USING (key) WHERE is_misplaced)"
         )
+
+    def first_turn(self) -> int:
+        """Follows plan(). Returns the source's revision from which keys are created anew, or 0."""
+        return int(self._database.execute("SELECT min(turn) FROM wanted WHERE turn").fetchone()[0] or 0)
 
     def leave_out(self, keys: Iterable[bytes]) -> None:
         """Goes on as if neither side had these keys."""
@@ -157,12 +170,12 @@ class Comparison:
         """Yields the keys that were put in the target after this revision of it."""
         return self._keys("SELECT key FROM target WHERE modified > ?", after_revision)
 
-    def lost_keys(self, source_revision: int, target_leases: Iterable[int]) -> Iterator[bytes]:
+    def lost_keys(self, source_revision: int, leases: Iterable[int]) -> Iterator[bytes]:
         """Yields the keys that the source has had since this revision of it, and that the target lacks.
 
-        A key whose lease the target lacks is not among them, since nobody renews that lease there.
+        Of the keys that have a lease, only those with one of `leases` count.
         """
-        self._fill("leases", 1, zip(target_leases))
+        self._fill("leases", 1, zip(leases))
         return self._keys(
             "SELECT key FROM source WHERE created <= ? AND (lease = 0 OR lease IN leases) "
             "AND key NOT IN (SELECT key FROM target)",

@@ -110,32 +110,29 @@ def take_over(
     `replace`, the last run raises NotOurs in place of undoing what others have written.
     """
     with closing(Mirror(etcd, ours, tell, deletes=replace, parks=True)) as mirror:
-        found, began, present = mirror.found, time.monotonic(), ours.revision()
+        found, began = mirror.found, time.monotonic()
         mirror.compare()
         warnings = _short_leases(etcd, began) if prepare else []
         check_other(etcd.gateway, ours.client.status().cluster_id)
         check_assent(found, etcd, ours, replace=replace)
-        own = OwnWrites(found, etcd, ours, present)
+        own = OwnWrites(found, etcd, ours)
         losses = own.losses() if replace else []
         if prepare and not replace:
             warnings += own.spare()
         elif not replace:
             own.check()
-        released = some_keys(key for key, lease in found.own_keys() if is_parking(lease))
         history = _lost_history(ours, mirror.done.source_revision)
         if losses or history:
             announce(losses + history, bool(history))
         _go_above(ours.client, mirror.done.source_revision)
-        own.begin()
+        own.begin(prepare=prepare)
         if prepare:
             mirror.prepare()
         else:
-            mirror.copy_all((lambda: None) if replace else own.check_again)
+            warnings += _last_run(mirror, own, replace=replace)
         why = "" if prepare else mirror.why_not_equal()
         done = mirror.done
-        own.end(done.source_revision)
-        if released and done.is_equal:
-            warnings.append(f"deleted {released}: the lease or lock has ended in etcd since the last run")
+        own.end(done.source_revision, is_finished=not (prepare or why))
         kept = sum(not is_parking(lease) for _, lease in found.own_keys())
         if kept and not replace:
             names = some_keys(key for key, lease in found.own_keys() if not is_parking(lease))
@@ -147,6 +144,22 @@ def take_over(
     ours.compact(oldest_kept(revision))
     counts = done.keys, done.put + done.deleted, done.leases, revision, ours.revision()
     return TakenOver(*counts, not (prepare or why), why, kept, done.ended_leases, warnings)
+
+
+def _last_run(mirror: Mirror, own: OwnWrites, *, replace: bool) -> list[str]:
+    """Returns a warning if it has deleted keys that had a lease."""
+    parked = [key for key, lease in mirror.found.own_keys() if is_parking(lease)]
+    released = [] if replace else own.delete_released()
+
+    def next_round() -> None:
+        if not replace:
+            own.check()
+        own.begin(prepare=False)
+
+    mirror.copy_all(next_round)
+    mirror.done.deleted += len(released)
+    names = some_keys(released + parked if mirror.done.is_equal else released)
+    return [f"deleted {names}, which had a lease and went from etcd after the last run"] if names else []
 
 
 def _short_leases(etcd: EtcdSide, began: float) -> list[str]:

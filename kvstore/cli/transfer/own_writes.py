@@ -1,8 +1,8 @@
-"""Tells what imports have written to this cluster from what others have, so that an import undoes none of it.
+"""Keeps an import from undoing what others have done in this cluster.
 
-Knows both sides and their comparison. An import leaves a mark: a role without rights, whose name has etcd's
-cluster id, the revisions that the run has made here, and the revision of etcd that it has copied. So no
-client sees an additional key.
+Knows both sides and their comparison. An import signs its puts with a message, and without --replace it
+changes no record that lacks it. What others have deleted or revoked leaves no record, so the import also
+leaves a mark that tells what was here: a role without rights, so that no client sees an additional key.
 """
 
 from __future__ import annotations
@@ -10,17 +10,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Final
 
-from kvstore.backup.misfits import lease_name
 from kvstore.cli import output
 from kvstore.cli.exit_codes import NotOurs
+from kvstore.cli.transfer import stages
 from kvstore.cli.transfer.etcd_users import IMPORT_MARK
-from kvstore.cli.transfer.mirror import is_parking, shown
+from kvstore.cli.transfer.mirror import batches, is_parking, shown
 from kvstore.errors import PermissionDenied, UserExists, UserNotFound
 from kvstore.protocol.users import ROLE
-from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.state_machine.leases import MIN_TTL_SECONDS
 
 if TYPE_CHECKING:
@@ -28,55 +27,55 @@ if TYPE_CHECKING:
     from kvstore.cli.transfer.comparison import Comparison
     from kvstore.cli.transfer.etcd_side import EtcdSide
 
-_SHOWN: Final = 3  # keys or leases in a message
-_MAX_MARKS: Final = 16  # the writes of older runs then pass for those of others
-_OPEN: Final = MAX_INTEGER  # in place of the last revision, until the run has ended
+_SHOWN: Final = 3  # keys in a message
 _GIVE_UP: Final = "--replace gives that up, and also deletes all keys that etcd does not have"
 
 
-class _Mark(NamedTuple):
-    """The puts after revision `after` and up to `last` are an import's."""
-
-    after: int
-    last: int
-    copied: int = 0  # all keys that etcd had at this revision were here; 0 if the run did not get so far
-
-
 class OwnWrites:
-    """Owned by one run, which made its first comparison after the revision `present` of this cluster."""
+    """Owned by one run. Each method judges the newest comparison."""
 
-    def __init__(self, found: Comparison, etcd: EtcdSide, ours: AssentSide, present: int) -> None:
-        self._found, self._etcd, self._ours, self._present = found, etcd, ours, present
+    def __init__(self, found: Comparison, etcd: EtcdSide, ours: AssentSide) -> None:
+        self._found, self._etcd, self._ours = found, etcd, ours
+        ours.signature = f"import from etcd {etcd.gateway.cluster_id:x}"
         self._prefix = f"{ROLE}{IMPORT_MARK}{etcd.gateway.cluster_id:x}:"
-        self._is_spared = False  # whether this run has left keys of others as they are
-        self._marks: list[_Mark] = []  # those in the cluster, the oldest first
-        with suppress(PermissionDenied):  # for a user who is no administrator, all writes are those of others
-            names = (user.name for user in ours.client.users.list().users)
-            marks = (re.fullmatch(rf"{self._prefix}([0-9]+):([0-9]+):([0-9]+)", name) for name in names)
-            self._marks = sorted(_Mark(*map(int, each.groups())) for each in marks if each)
+        self._outcome = "Nothing was changed"
+        marks: list[re.Match[str]] = []
+        with suppress(PermissionDenied):  # only an administrator reads and leaves marks
+            pattern = re.compile(rf"{self._prefix}([0-9]+):([0-9]+):(\w+)")
+            marks = [
+                mark for user in ours.client.users.list().users if (mark := pattern.fullmatch(user.name))
+            ]
+        self._names = [mark[0] for mark in marks]
+        # Each key that etcd has had since the revision `_copied` was here, and no import has deleted it.
+        self._serial, self._copied, self._stage = max(
+            ((int(mark[1]), int(mark[2]), mark[3]) for mark in marks), default=(0, 0, stages.PREPARED)
+        )
 
     def _endangered(self) -> Iterator[bytes]:
-        """Yields the keys that others have put or deleted here, and that a copy would write."""
-        for key, revision in self._found.differing_keys():
-            if not any(after < revision <= last for after, last, _ in self._marks):
-                yield key
-        if all(mark.last != _OPEN for mark in self._marks):  # a run deletes keys to create them anew
-            copied = max((mark.copied for mark in self._marks), default=0)
-            yield from self._found.lost_keys(copied, self._ours.leases())
+        """Yields the keys that others have put or deleted here, and that a copy would change."""
+        self._found.plan()
+        parked = ((key, at) for key, lease, at in self._found.own_leased_keys() if is_parking(lease))
+        yield from self._ours.select(chain(self._found.changing_keys(), parked), is_signed=False)
+        side = self._ours if self._stage == stages.COPYING else self._etcd
+        yield from self._found.lost_keys(self._copied, side.leases())
+
+    def _released(self) -> Iterator[bytes]:
+        """Yields the copies that an earlier last run has given a lease, and that etcd no longer has."""
+        leased = ((key, at) for key, lease, at in self._found.own_leased_keys() if not is_parking(lease))
+        return self._ours.select(leased, is_signed=True)
 
     def _changes(self) -> str:
         if not (keys := some_keys(self._endangered())):
             return ""
-        if self._marks:
+        if self._serial:
             return f"what was written or deleted here outside of an import, in {keys}"
-        return f"this cluster's own data in {keys}"
+        return f"this cluster's own data, or the copy of an import before 0.7, in {keys}"
 
     def _other_leases(self) -> str:
         """A lease cannot change its TTL, so a copy would revoke one that has the id of a lease of etcd."""
         here = self._ours.lease_ttls(self._ours.leases() & self._etcd.leases())
         there = self._etcd.lease_ttls(here)
-        leases = sorted(each for each in there if max(there[each], MIN_TTL_SECONDS) != here[each])
-        return ", ".join(map(lease_name, leases[:_SHOWN]))
+        return stages.some_leases(each for each in there if max(there[each], MIN_TTL_SECONDS) != here[each])
 
     def losses(self) -> list[str]:
         """Names what a run with --replace destroys."""
@@ -88,62 +87,69 @@ class OwnWrites:
         ]
 
     def check(self) -> None:
-        """Raises NotOurs if the last run would undo what others have done."""
+        """Raises NotOurs if the next round of a last run would undo what others have done."""
         if changes := self._changes():
             raise NotOurs(
-                f"the import would overwrite {changes}. Nothing was changed. If the move is not over yet, "
-                f"make these keys equal in both stores, or delete them in etcd. {_GIVE_UP}"
+                f"the import would overwrite {changes}. {self._outcome}. If the move is not over yet, delete "
+                f"these keys in etcd, and put the values that you want here. {_GIVE_UP}"
+            )
+        if leases := stages.ended_since(self._stage, self._etcd, self._ours):
+            raise NotOurs(
+                f"an earlier import has finished the move, and this one would grant {leases}, which may have "
+                f"ended here since. {self._outcome}. {_GIVE_UP}"
+            )
+        if self._stage != stages.COPYING and (keys := some_keys(self._released())):
+            raise NotOurs(
+                f"an earlier import has brought {keys} with a lease, which a client may hold here, though "
+                f"etcd no longer has such a key. {self._outcome}. If nobody does, delete it here. {_GIVE_UP}"
             )
         if leases := self._other_leases():
             raise NotOurs(
                 f"the import would revoke {leases} of this cluster, since etcd has the same id with another "
-                f"TTL. Nothing was changed. Revoke the lease in one of the stores. {_GIVE_UP}"
+                f"TTL. {self._outcome}. Revoke the lease in one of the stores. {_GIVE_UP}"
             )
 
     def spare(self) -> list[str]:
         """Keeps a preparation off the keys of others, and names them. The last run decides about them."""
         warnings = []
         if changes := self._changes():
-            self._is_spared = True
             self._found.leave_out(self._endangered())
             warnings.append(f"did not overwrite {changes}. The last run does so only with --replace")
         if leases := self._other_leases():
             warnings.append(f"{leases} has another TTL in etcd, so the last run needs --replace")
         return warnings
 
-    def check_again(self) -> None:
-        """Raises NotOurs if a later round would overwrite what others have put during this run."""
-        ours = self._ours.written
-        late = {key: at for key, at in self._found.differing_keys() if at > self._present and at not in ours}
-        if late:
-            self._set([_Mark(0, min(late.values()) - 1)])
-            raise NotOurs(
-                f"others have written here during the import, in {some_keys(late)}. The import has stopped, "
-                f"and is not complete. {_GIVE_UP}"
-            )
+    def begin(self, *, prepare: bool) -> None:
+        """Precedes each round, so that the mark is true wherever that is interrupted."""
+        self._outcome = "The import has stopped, and is not complete"
+        self._found.plan()
+        first = self._found.first_turn()
+        stage = self._stage if prepare else stages.of_last_run(self._stage, self._etcd, self._ours)
+        self._set(min(self._copied, first - 1) if first else self._copied, stage)
 
-    def begin(self) -> None:
-        """After an interruption, all later writes pass for those of the import."""
-        self._set([*self._marks, _Mark(self._present, _OPEN)])
+    def delete_released(self) -> list[bytes]:
+        """Follows check() and begin(). A lock that has ended in etcd must not block anybody here."""
+        keys = list(self._released())
+        for batch in batches(keys, len):
+            self._ours.delete(batch)
+        self._found.leave_out(keys)
+        return keys
 
-    def end(self, etcd_revision: int) -> None:
-        last = max(self._ours.written, default=self._present)
-        if self._is_spared:
-            self._set([mark._replace(last=min(mark.last, last)) for mark in self._marks])
-        else:
-            self._set([_Mark(0, last, etcd_revision)])
+    def end(self, etcd_revision: int, *, is_finished: bool) -> None:
+        self._set(etcd_revision, stages.finished(self._ours) if is_finished else self._stage)
 
-    def _set(self, marks: list[_Mark]) -> None:
-        """The new marks come before the old ones go, so that an interruption leaves one."""
-        marks = sorted({mark for mark in marks if mark.after < mark.last})[-_MAX_MARKS:]
-        users = self._ours.client.users
-        for mark in {*marks} - {*self._marks}:
-            with suppress(UserExists, PermissionDenied):
-                users.add(self._prefix + ":".join(map(str, mark)))
-        for mark in {*self._marks} - {*marks}:
+    def _set(self, copied: int, stage: str) -> None:
+        """The new mark comes before the old ones go, so that an interruption leaves one."""
+        if self._serial and (copied, stage) == (self._copied, self._stage):
+            return
+        self._serial, self._copied, self._stage = self._serial + 1, copied, stage
+        users, new = self._ours.client.users, f"{self._prefix}{self._serial}:{copied}:{stage}"
+        with suppress(UserExists, PermissionDenied):
+            users.add(new)
+        for name in self._names:
             with suppress(UserNotFound, PermissionDenied):
-                users.remove(self._prefix + ":".join(map(str, mark)))
-        self._marks = marks
+                users.remove(name)
+        self._names = [new]
 
 
 def some_keys(keys: Iterable[bytes]) -> str:

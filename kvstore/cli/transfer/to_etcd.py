@@ -3,8 +3,8 @@
 Knows both sides of a mirror. It can be repeated: then it only changes what differs.
 
 An export leaves a mark in etcd: a role without rights, whose name has this cluster's id, etcd's revision at
-the end of the run, and the revision that was copied. So the next run knows what others have put or deleted
-since, and no client sees an additional key.
+the end of the run, the revision that was copied, the stage of the move, and a fingerprint of the users and
+roles. So the next run knows what others have changed since, and no client sees an additional key.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ import re
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import asdict, dataclass
-from itertools import chain, islice
+from itertools import chain, islice, product
 from typing import TYPE_CHECKING, Final
 
 from kvstore.cli import output
 from kvstore.cli.exit_codes import NotEqual, NotOurs
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer import etcd_users
+from kvstore.cli.transfer import etcd_users, stages
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.etcd_users import MARK, Accounts
+from kvstore.cli.transfer.etcd_users import MARK, ROOT, Accounts
 from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown, warn_of_ended
 from kvstore.cli.transfer.room import check_etcd, check_other
 
@@ -108,8 +108,9 @@ def hand_over(
     with closing(Mirror(ours, etcd, tell, deletes=True)) as mirror:
         mirror.compare()
         if not replace:
-            _check_owner(mirror, mark, etcd_users.endangered(wanted, present), etcd)
+            _check_owner(mirror, mark, _other_accounts(mark, wanted, present, gateway.user), ours, etcd)
         check_etcd(mirror.found, etcd)
+        stage = mark.stage if prepare else stages.of_last_run(mark.stage, ours, etcd)
         mark.set(_RUNNING)
         tell("copying users")
         etcd_users.copy_accounts(gateway, wanted, present)
@@ -119,7 +120,8 @@ def hand_over(
             mirror.copy_all()
         etcd_revision = etcd.revision()
         done = mirror.done
-        mark.set(f"{etcd_revision}:{done.source_revision}")
+        state = f"{etcd_revision}:{done.source_revision}:{_fingerprint(wanted)}"
+        mark.set(f"{state}:{stage}")
         why = _why_other_accounts(wanted, gateway)
         if prepare:
             check_etcd(mirror.found, etcd)  # once more, since it is only now known what the keys take there
@@ -129,8 +131,10 @@ def hand_over(
         why = "the users of Assent were changed meanwhile"
     is_equal = not (prepare or why)
     if is_equal:
-        for lease in etcd.leases() - ours.leases():
+        # These leases have no keys. A client of etcd may hold them, and otherwise they run out.
+        for lease in etcd.leases() - ours.leases() if replace else ():
             etcd.revoke(lease)
+        mark.set(f"{state}:{stages.finished(etcd)}")
     revision = ours.revision()
     if etcd_revision >= oldest_kept(revision):
         etcd.compact(oldest_kept(revision))  # in etcd's history, these numbers mean other changes
@@ -140,9 +144,12 @@ def hand_over(
 
 
 def _why_other_accounts(wanted: Accounts, gateway: Gateway) -> str:
-    found = etcd_users.read_accounts(gateway)
-    names = sorted({*etcd_users.endangered(wanted, found), *etcd_users.endangered(found, wanted)})
+    names = _differing(wanted, etcd_users.read_accounts(gateway))
     return f"etcd differs from what was copied, in {', '.join(names[:_SHOWN])}" if names else ""
+
+
+def _differing(wanted: Accounts, present: Accounts) -> list[str]:
+    return sorted({*etcd_users.endangered(wanted, present), *etcd_users.endangered(present, wanted)})
 
 
 def _removed(wanted: Accounts, present: Accounts) -> list[str]:
@@ -159,9 +166,15 @@ class _Mark:
         self._names = [
             name for name in gateway.ask("auth/role/list").get("roles", ()) if name.startswith(MARK)
         ]
-        self.states = [
-            name.removeprefix(self._prefix) for name in self._names if name.startswith(self._prefix)
-        ]
+        states = [name.removeprefix(self._prefix) for name in self._names if name.startswith(self._prefix)]
+        self.is_running = _RUNNING in states
+        ended = filter(None, (re.fullmatch(r"([0-9]+):([0-9]+)(?::(\w+):(\w+))?", each) for each in states))
+        # Before 0.7, a mark had only the revisions.
+        self.revision, self.copied, self.accounts, stage = max(
+            ((int(each[1]), int(each[2]), each[3] or "", each[4] or stages.COPYING) for each in ended),
+            default=(0, 0, "", stages.PREPARED),
+        )
+        self.stage = stages.COPYING if self.is_running else stage
 
     def set(self, state: str) -> None:
         """The new mark comes before the old ones go, so that an interruption leaves one."""
@@ -174,20 +187,46 @@ class _Mark:
         self._names = [new]
 
 
-def _check_owner(mirror: Mirror, mark: _Mark, accounts: list[str], etcd: EtcdSide) -> None:
+def _fingerprint(accounts: Accounts) -> str:
+    users = sorted((name, sorted(roles)) for name, roles in accounts.users.items())
+    roles = sorted((name, sorted(has.items())) for name, has in accounts.roles.items())
+    return stages.fingerprint((users, roles))
+
+
+def _other_accounts(mark: _Mark, wanted: Accounts, present: Accounts, login: str) -> list[str]:
+    """Names the users and roles that a copy would change, unless etcd has them as the last export left them.
+
+    To switch logins on, a person may have added root and the user of this export, or given them that role.
+    """
+    if not mark.revision:
+        return etcd_users.endangered(wanted, present)
+    admins = [name for name in {ROOT, login} if ROOT in present.users.get(name, ())]
+    pasts = ((present.users[name], present.users[name] - {ROOT}, None) for name in admins)
+    for past in product(*pasts):
+        users = {**present.users, **dict(zip(admins, past, strict=True))}
+        before = Accounts({name: roles for name, roles in users.items() if roles is not None}, present.roles)
+        if _fingerprint(before) == mark.accounts:
+            return []
+    return _differing(wanted, present)
+
+
+def _check_owner(mirror: Mirror, mark: _Mark, accounts: list[str], ours: AssentSide, etcd: EtcdSide) -> None:
     """Raises NotOurs if the export would undo what others have done in etcd.
 
     A key with an equal value counts, too. Its lease or its place in a queue may differ, and without a mark
     it is the only sign that the missing keys may have been deleted.
     """
-    if _RUNNING in mark.states:
+    if mark.is_running:
         return
-    ended = filter(None, (re.fullmatch("([0-9]+):([0-9]+)", state) for state in mark.states))
-    revision, copied = max(((int(each[1]), int(each[2])) for each in ended), default=(0, 0))
-    written = (f"the key {shown(key)}" for key in mirror.found.written_keys(revision))
-    deleted = (f"the deleted key {shown(key)}" for key in mirror.found.lost_keys(copied, etcd.leases()))
-    if names := list(islice(chain(written, deleted if revision else accounts), _SHOWN)):
-        what = "was written to after the last export" if revision else "has data of its own"
+    found, side = mirror.found, etcd if mark.stage == stages.COPYING else ours
+    written = (f"the key {shown(key)}" for key in found.written_keys(mark.revision))
+    deleted = (f"the deleted key {shown(key)}" for key in found.lost_keys(mark.copied, side.leases()))
+    # After the move, a lease runs out here while its owner renews it in etcd.
+    leased = found.own_leased_keys() if stages.is_finished(mark.stage) else ()
+    held = (f"the key {shown(key)}, whose lease a client may hold" for key, _, _ in leased)
+    ended = filter(None, [stages.ended_since(mark.stage, ours, etcd)])
+    if names := list(islice(chain(written, deleted, accounts, ended, held), _SHOWN)):
+        what = "has changes from after the last export" if mark.revision else "has data of its own"
         raise NotOurs(
             f"{etcd.gateway.url} {what}, such as {', '.join(names)}. Nothing was changed. If it is the right "
             "etcd, --replace gives that up, and makes it equal to this cluster"

@@ -2,101 +2,31 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
-import socket
-import threading
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
 from itertools import count
 from random import Random
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 
-from kvstore.cli import cli
 from kvstore.cli.exit_codes import GENERAL, NOT_EQUAL, REFUSED
 from kvstore.cli.transfer import etcd_side
-from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.comparison import Row
 from kvstore.cli.transfer.etcd_access import Access
 from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.from_etcd import MARGIN, TakenOver, take_over
+from kvstore.cli.transfer.from_etcd import MARGIN
 from kvstore.cli.transfer.mirror import Mirror
-from kvstore.client import AsyncClient, Client, Compacted, TooLarge
+from kvstore.client import Client, Compacted, TooLarge
 from kvstore.errors import AssentError
-from kvstore.etcd.proxy import Proxy
-from kvstore.etcd.server.server import Server
-from tests.kvstore.client.fake_server import FakeCluster
+from tests.kvstore.cli.transfer.two_stores import started
 from tests.nobody import nobody
 
 
-@contextmanager
-def gateway(cluster: FakeCluster) -> Iterator[str]:
-    """The address of a proxy before this cluster: to the import, it is an etcd."""
-    loop, started, stopping = asyncio.new_event_loop(), threading.Event(), asyncio.Event()
-    for node in cluster.nodes.values():
-        node.cluster_id = "7"
-    listener = socket.socket()
-    listener.bind(("127.0.0.1", 0))
-    address = "http://{}:{}".format(*listener.getsockname())
-
-    async def serve() -> None:
-        async with AsyncClient(cluster.endpoints) as client:
-            proxy = Proxy(client)
-            await proxy.start()
-            server = Server(proxy, listener)
-            await server.start()
-            started.set()
-            await stopping.wait()
-            await server.stop()
-            await proxy.close()
-
-    thread = threading.Thread(target=loop.run_until_complete, args=[serve()])
-    thread.start()
-    try:
-        assert started.wait(20)
-        yield address
-    finally:
-        loop.call_soon_threadsafe(stopping.set)
-        thread.join()
-        loop.close()
-
-
-class Both:
-    """An etcd with its client, and the client of a new cluster."""
-
-    def __init__(self, etcd: Client, address: str, ours: Client, endpoints: tuple[str, ...]) -> None:
-        self.endpoints = endpoints
-        self.etcd = etcd
-        self.address = address
-        self.ours = ours
-
-    def take_over(self, *, replace: bool = False, prepare: bool = False) -> TakenOver:
-        source = EtcdSide(Gateway(self.address, Access(), 20))
-        with closing(AssentSide(self.ours, lambda: AsyncClient(self.endpoints))) as ours:
-            return take_over(
-                source, ours, lambda doing: None, lambda *_: None, replace=replace, prepare=prepare
-            )
-
-    def command(self, *words: str):
-        words = "import", f"--endpoints={','.join(self.endpoints)}", f"--from-etcd={self.address}", *words
-        return CliRunner().invoke(cli, words, catch_exceptions=False)
-
-
 @pytest.fixture
-def both() -> Iterator[Both]:
-    with (
-        FakeCluster(1) as theirs,
-        FakeCluster(1) as ours,
-        gateway(theirs) as address,
-        Client(theirs.endpoints) as etcd,
-        Client(ours.endpoints) as client,
-    ):
-        ours.tell_time(1e9)  # from then on it takes quotas and limits
-        yield Both(etcd, address, client, ours.endpoints)
+def both():
+    with started() as both:
+        yield both
 
 
 def test_keys_come_over_page_by_page_with_their_bytes(both, monkeypatch):
@@ -288,15 +218,18 @@ def test_a_repeated_import_takes_back_nothing_that_others_have_written(both):
     assert both.ours.get("/a").value == b"newer" and len(both.ours.users.list().users) == 1
 
 
-def test_a_key_of_both_stores_stays_until_its_owner_gives_it_up(both):
+def test_a_key_of_both_stores_stays_until_etcd_gives_it_up(both):
     both.ours.put("/both", "mine")
     both.etcd.put("/both", "theirs")
     both.etcd.put("/a", "1")
-    assert "did not overwrite this cluster's own data in /both" in both.command("--prepare").output
+    assert (
+        "did not overwrite this cluster's own data, or the copy of an import before"
+        in both.command("--prepare").output
+    )
     both.etcd.put("/a", "2")
     assert "in /both. Nothing was changed" in both.command().output
-    both.ours.delete("/both")
-    assert both.command().exit_code == 0 and both.ours.get("/both").value == b"theirs"
+    both.etcd.delete("/both")
+    assert both.command().exit_code == 0 and both.ours.get("/both").value == b"mine"
 
 
 def test_an_interrupted_import_goes_on_but_stops_at_a_write_of_others(both, monkeypatch):
@@ -313,7 +246,7 @@ def test_an_interrupted_import_goes_on_but_stops_at_a_write_of_others(both, monk
     both.etcd.put("/a", "2")
     with monkeypatch.context() as patch:
         patch.setattr(Mirror, "copy_keys", lambda self: (copy_keys(self), both.ours.put("/a", "mine"))[0])
-        assert "others have written here during the import, in /a" in both.command().output
+        assert "in /a. The import has stopped" in both.command().output
     assert both.command().exit_code == REFUSED and both.ours.get("/a").value == b"mine"
 
 
@@ -324,7 +257,7 @@ def test_a_lock_that_is_released_after_the_preparation_goes_and_own_keys_stay(bo
     both.ours.put("/own", "1")
     both.etcd.revoke_lease(7)
     said = both.command().output
-    assert "deleted /lock/7: the lease or lock has ended" in said and "--replace deletes /own" in said
+    assert "deleted /lock/7, which had a lease" in said and "--replace deletes /own" in said
     assert [item.key for item in both.ours.prefix("/").items] == [b"/own"] and not both.ours.leases().ids
 
 

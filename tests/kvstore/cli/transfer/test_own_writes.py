@@ -1,0 +1,188 @@
+"""No import without --replace undoes what others have done: drawn moves, and the stories that they miss."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from kvstore.cli.exit_codes import NotOurs
+from kvstore.cli.transfer.assent_side import AssentSide
+from kvstore.cli.transfer.mirror import Mirror, is_parking
+from kvstore.protocol_codes import MAX_PUT_BYTES
+from tests.kvstore.cli.transfer.two_stores import started
+
+
+class Interrupted(Exception):
+    pass
+
+
+@pytest.fixture
+def both():
+    with started() as both:
+        yield both
+
+
+def records(client):
+    return {item.key: item for item in client.prefix("/").items}
+
+
+def in_order(client, keys):
+    items = client.prefix("/", sort_by="create").items
+    return [(item.key, item.value, item.lease) for item in items if item.key in keys]
+
+
+def older_than(key, items):
+    return {other for other, item in items.items() if item.create_revision < items[key].create_revision}
+
+
+def interrupt_writes(patch, count):
+    """Lets a run end after its first write, of which `count` revisions arrive."""
+    write = AssentSide.write
+
+    def some(self, revisions):
+        write(self, revisions[:count])
+        raise Interrupted
+
+    patch.setattr(AssentSide, "write", some)
+
+
+class Move:
+    """Both stores, and what clients have done in this cluster."""
+
+    def __init__(self, both, random):
+        self.both, self.random = both, random
+        self.put = {}  # their records
+        self.deleted = {}  # copies, with the revision at which etcd created them
+        self.copies = {}  # the same for all keys of the last run that came to its end
+        self.revoked = set()
+        self.is_used = self.is_finished = self.was_finished = False
+
+    def use_etcd(self):
+        etcd, random, key = self.both.etcd, self.random, f"/{self.random.randrange(8)}"
+        leases = sorted(etcd.leases().ids)
+        match random.choice(["put", "put", "put", "delete", "grant", "revoke"]):
+            case "put":
+                etcd.put(key, random.choice("ab"), lease=random.choice([0, *leases]))
+            case "delete":
+                etcd.delete(key)
+            case "grant":
+                etcd.put(key, "", lease=etcd.grant_lease(500, id=random.getrandbits(30) + 1).id)
+            case "revoke" if leases:
+                etcd.revoke_lease(random.choice(leases))
+
+    def use_ours(self):
+        ours, key = self.both.ours, b"/%d" % self.random.randrange(10)
+        leases = sorted(lease for lease in ours.leases().ids if not is_parking(lease))
+        self.is_used, before = True, records(ours)
+        match self.random.choice(["put", "again", "delete", "revoke"]):
+            case "delete":
+                ours.delete(key)
+            case "revoke" if leases and self.is_finished:
+                self.revoked.add(lease := self.random.choice(leases))
+                ours.revoke_lease(lease)
+            case kind:
+                if kind == "again":
+                    ours.delete(key)
+                ours.put(key, before[key].value if kind == "again" and key in before else "mine")
+                self.put[key] = ours.get(key)
+                self.deleted.pop(key, None)
+        for gone in before.keys() - records(ours).keys():
+            self.put.pop(gone, None)
+            self.deleted[gone] = self.copies.get(gone)
+
+    def run(self, monkeypatch):
+        etcd, ours, prepare = self.both.etcd, self.both.ours, self.random.random() < 0.4
+        before, source = records(ours), records(etcd)
+        with monkeypatch.context() as patch:
+            if self.random.random() < 0.3:
+                interrupt_writes(patch, self.random.randrange(3))
+            try:
+                done = self.both.take_over(prepare=prepare)
+            except Interrupted:
+                self.is_finished &= prepare
+            except NotOurs:
+                assert not prepare and records(ours) == before
+                assert self.is_used or self.was_finished
+            else:
+                self.copies = {key: item.create_revision for key, item in source.items()}
+                self.is_finished |= done.equal
+                self.was_finished |= done.equal
+                assert prepare or (done.equal and in_order(ours, source) == in_order(etcd, source))
+        after = records(ours)
+        for key, item in self.put.items():
+            # The first run raises all revisions.
+            assert after[key][:2] == item[:2] and after[key].version == item.version
+            assert after[key] == before[key] or before[key].mod_revision < 1000
+            if key in source and not prepare:
+                assert older_than(key, before) & after.keys() <= older_than(key, after)
+        for key, created in self.deleted.items():
+            assert key not in after or key not in source or source[key].create_revision != created
+        assert not self.revoked & set(ours.leases().ids)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_no_drawn_run_undoes_what_others_have_done(both, monkeypatch, seed):
+    random = Random(seed)
+    move = Move(both, random)
+    for _ in range(8):
+        for _ in range(random.randrange(4)):
+            move.use_etcd()
+        if random.random() < 0.35:
+            move.use_ours()
+        move.run(monkeypatch)
+    assert both.take_over(replace=True).equal
+    assert in_order(both.ours, records(both.ours)) == in_order(both.etcd, records(both.etcd))
+
+
+def test_a_write_after_an_interruption_is_not_taken_for_the_imports(both, monkeypatch):
+    both.etcd.put("/a", "1")
+    with monkeypatch.context() as patch, suppress(Interrupted):
+        interrupt_writes(patch, 1)
+        both.take_over()
+    both.ours.put("/a", "mine")
+    with pytest.raises(NotOurs, match="in /a"):
+        both.take_over()
+
+
+def test_a_key_that_was_put_again_keeps_its_new_place(both):
+    for key in ("/a", "/b"):
+        both.etcd.put(key, "")
+    both.take_over()
+    both.ours.delete("/a")
+    both.ours.put("/a", "")
+    assert both.take_over(prepare=True).changed == 0
+    with pytest.raises(NotOurs, match="in /a"):
+        both.take_over()
+
+
+def test_a_lease_without_keys_that_was_revoked_after_the_move_stays_so(both):
+    both.etcd.grant_lease(500, id=7)
+    both.take_over()
+    both.ours.revoke_lease(7)
+    both.take_over(prepare=True)
+    with pytest.raises(NotOurs, match="would grant the lease 7"):
+        both.take_over()
+
+
+def test_leases_follow_etcd_until_a_last_run_has_finished(both, monkeypatch):
+    for lease in (7, 8):
+        both.etcd.grant_lease(500, id=lease)
+        both.etcd.put(f"/lock/{lease}", "", lease=lease)
+    with monkeypatch.context() as patch:
+        patch.setattr(Mirror, "why_not_equal", lambda self: "etcd was written to meanwhile")
+        assert not both.take_over().equal
+    both.etcd.revoke_lease(7)
+    both.ours.revoke_lease(8)  # as if it had run out
+    assert both.take_over().equal and [*records(both.ours)] == [b"/lock/8"]
+    both.etcd.revoke_lease(8)  # its owner now renews it here
+    with pytest.raises(NotOurs, match="/lock/8 with a lease, which a client may hold"):
+        both.take_over()
+
+
+def test_a_value_that_leaves_no_room_for_a_message_is_signed_too(both):
+    both.etcd.put("/a", bytes(MAX_PUT_BYTES - 2))
+    both.take_over(prepare=True)
+    both.etcd.put("/a", "")
+    assert both.take_over().equal
