@@ -11,6 +11,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
+from kvstore.archive.catalog import Catalog
 from kvstore.archive.encrypted_storage import with_key
 from kvstore.archive.errors import DamagedArchive, FileMissing
 from kvstore.archive.lineage import Lineage, Part, read_newest
@@ -28,7 +29,7 @@ from kvstore.backup.encryption import (
 from kvstore.backup.etcd_file import begins_as_etcd, last_revision
 from kvstore.errors import AssentError
 from kvstore.key_files import KeyFileUnusable, read_encryption_key
-from kvstore.node.source_watch import NO_BASE_YET, End, Source
+from kvstore.node.source_watch import NO_BASE_YET, End, Point, Source
 from kvstore.protocol_codes import ETCD
 from raft.disk.snapshot_files import header_in
 from raft.storage import StorageError
@@ -99,7 +100,15 @@ def _of_lineage(lineage: Lineage, tries_files: bool) -> Source:
     newest, base_ms = last.record.owner if last.record else None, last.catalog.bases[-1].mark.time_ms
     end = End(last.cluster_id, last.catalog.restorable_index) if last.cluster_id else None
     denied = _why_denied(last) if tries_files else ""
-    return Source("archive", why, tuple(lineage.clusters), newest, last.replaced, base_ms, end, denied)
+    source = Source("archive", why, tuple(lineage.clusters), newest, last.replaced, base_ms, end, denied)
+    return source._replace(reach=_reach(last.catalog), has_met_fork=last.catalog.has_met_fork)
+
+
+def _reach(catalog: Catalog) -> Point:
+    """The time in the name of a base is that of the archiver's clock, so only log files tell one."""
+    index = max([catalog.last_index, *(gap.last_index for gap in catalog.gaps)])
+    time_ms = catalog.log_files[-1].mark.time_ms if catalog.log_files else 0
+    return Point(index, catalog.spans[-1].end.revision, time_ms)
 
 
 def _why_denied(part: Part) -> str:

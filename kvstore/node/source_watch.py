@@ -36,6 +36,27 @@ class End(NamedTuple):
     position: int  # the last log index, or the revision of a file of etcd
 
 
+class Point(NamedTuple):
+    """How far a past has come. Within one past, none of these falls as another one rises."""
+
+    log_index: int
+    revision: int
+    time_ms: int  # of the history; 0: not known, or it was set back once
+
+    @classmethod
+    def of(cls, store: StoreMachine) -> Point:
+        stamps = store.history.stamps
+        return cls(store.applied_index, store.revision, stamps.time_ms if len(stamps.epochs) == 1 else 0)
+
+
+class Progress(NamedTuple):
+    """How far the cluster and its archivers are, as one node sees it."""
+
+    applied: Point | None = None  # None: the node may be behind the others
+    commit_index: int = 0
+    saved_indexes: tuple[int, ...] = ()  # of each archiver that keeps up
+
+
 class Source(NamedTuple):
     kind: Literal["unreadable", "empty", "backup", "archive"]
     why: str = ""  # an unreadable source cannot be read, or an archive cannot be restored as it is
@@ -45,6 +66,8 @@ class Source(NamedTuple):
     base_ms: int = 0  # when the last base backup of `newest` was taken; 0: not known
     end: End | None = None  # None: names and heads do not tell
     denied: str = ""  # why a file of an archive cannot be read, although its names can
+    reach: Point | None = None  # of the last files of `newest`, whether or not they can be restored
+    has_met_fork: bool = False  # an archiver has refused nodes of `newest`, and none has gone on since
 
     def successor_of(self, cluster_id: str) -> str:
         """Returns the id of the cluster that was restored in place of this one, or nothing."""
@@ -109,6 +132,32 @@ def fault_of(source: Source, known: Known) -> str:
     return ""
 
 
+def other_past(source: Source, known: Known, progress: Progress, saved_index: int) -> str:
+    """Returns what shows that an archive with this cluster's id is not its own past, or nothing.
+
+    A copy of the disks has the same id, and paths differ between machines. But the cluster's own archive ends
+    between `saved_index`, which all its archivers had reached before the source was read, and the present.
+    """
+    if source.newest is None or source.newest.cluster_id != known.cluster_id or source.reach is None:
+        return ""
+    reach, own = source.reach, progress.applied
+    remedy = "Let the setting name the archive that this cluster's archiver writes"
+    remedy += f", which is {' or '.join(known.archives)} on its machine" if known.archives else ""
+    if own is not None:
+        is_later = reach.revision > own.revision or 0 < own.time_ms < reach.time_ms
+        if reach.log_index > progress.commit_index or (reach.log_index <= own.log_index and is_later):
+            return f"has changes that this cluster never made, perhaps those of a copy of its disks. {remedy}"
+    if reach.log_index < saved_index:
+        return f"lacks changes that this cluster has archived, so it is old or has another past. {remedy}"
+    if source.has_met_fork:
+        return (
+            "may have another past: its file forked says that an archiver has refused nodes with this "
+            "cluster's id. If those were these nodes, begin a new archive, and let the setting name it. "
+            "Otherwise this cluster's archiver deletes that file when it runs"
+        )
+    return ""
+
+
 def _foreign(end: End | None, known: Known) -> str:
     """Returns what a file is, if it is known to be neither the origin of this cluster nor its backup."""
     if end is None or end.cluster_id == known.cluster_id or known.is_descent_lost:
@@ -133,9 +182,11 @@ class SourceWatch(Actor):
         self._wake = threading.Event()
         self._is_ending = False
         self._known: Known | None = None
+        self._progress = Progress()
+        self._saved_index = 0  # all expected archives are known to have reached it
         # The thread replaces these two. A source is judged by what was known before it was read, because an
         # archiver first writes its files, and then tells the cluster.
-        self._last: tuple[Source, Known] | None = None
+        self._last: tuple[Source, Known, int] | None = None
         self._reading_since: float | None = None
 
     def on_start(self) -> None:
@@ -148,7 +199,12 @@ class SourceWatch(Actor):
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         pass
 
-    def causes(self, known: Known | None) -> Iterator[AlarmCause]:
+    def causes(self, known: Known | None, progress: Progress) -> Iterator[AlarmCause]:
+        self._progress = progress
+        if known and 0 < len(known.archives) <= len(progress.saved_indexes):
+            before, self._saved_index = self._saved_index, min(progress.saved_indexes)
+            if self._saved_index and not before:
+                self._wake.set()
         if trouble := self.trouble(known):
             yield AlarmCause("restore_source", self.node, f"on {self.node}, {trouble}")
 
@@ -162,28 +218,37 @@ class SourceWatch(Actor):
             return f"{setting} cannot be read: it has not answered within {DEADLINE_SECONDS:.0f} s"
         if self._last is None or known is None:
             return ""
-        source, known = self._last
-        found = [f"{setting} {fault}"] if (fault := fault_of(source, known)) else []
+        source, known, saved_index = self._last
+        found = [f"{setting} {fault}"] if (fault := self._fault(source, known, saved_index)) else []
         if self._may_be_empty and (known.archives or source.newest):
             found.append("--allow-empty-source is still on, so a missing archive would give an empty cluster")
         elif not self._may_be_empty and source.kind == "empty" and not found:
             found.append(f"{setting} is empty, and no archiver writes to it")
         return "; ".join(found)
 
+    def _fault(self, source: Source, known: Known, saved_index: int) -> str:
+        return fault_of(source, known) or other_past(source, known, self._progress, saved_index)
+
     def _watch(self) -> None:
+        # A source must have reached what was saved at its last good reading, so a mirror may lag a little.
+        due_index, archives = 0, tuple[str, ...]()
         pause_seconds, retry_seconds = READ_EVERY_SECONDS, FIRST_RETRY_SECONDS
         while not self._is_ending:
             self._wake.wait(pause_seconds)
             self._wake.clear()
             if self._is_ending or (known := self._known) is None:
                 continue
+            saved_index = self._saved_index
+            if not due_index or archives != known.archives:
+                due_index, archives = saved_index, known.archives
             self._reading_since = time.monotonic()
             try:
                 source = self._read()
             except Exception as error:  # the watch must outlive whatever a storage sends
                 source = Source("unreadable", repr(error))
-            self._last, self._reading_since = (source, known), None
-            if fault_of(source, known):
+            self._last, self._reading_since = (source, known, due_index), None
+            if self._fault(source, known, due_index):
                 pause_seconds, retry_seconds = retry_seconds, min(2 * retry_seconds, LAST_RETRY_SECONDS)
             else:
+                due_index = saved_index
                 pause_seconds, retry_seconds = READ_EVERY_SECONDS, FIRST_RETRY_SECONDS

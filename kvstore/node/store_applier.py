@@ -29,7 +29,7 @@ from kvstore.gateway.metrics import total
 from kvstore.gateway.refusals import CatchingUp
 from kvstore.gateway.relay import WatchFrames
 from kvstore.gateway.watchers import Watchers
-from kvstore.node.source_watch import Known
+from kvstore.node.source_watch import Known, Point
 from kvstore.node.watch_channels import Port, WatchChannels, is_channel
 from kvstore.process.heap import MIN_BYTES, Heap
 from kvstore.process.memory import YoungCollector, drop_spare_objects
@@ -183,6 +183,9 @@ class StoreApplier(ApplierActor):
     def known_archives(self, cluster_id: int, members: Configuration) -> Known | None:
         """Returns None for a store that cannot know any, such as the empty one at the start of a rebuild."""
         return Known.of(cluster_id, self._store, members) if self._store.cluster_version >= 4 else None
+
+    def point(self) -> Point:
+        return Point.of(self._store)
 
     # -- fair shares -----------------------------------------------------------------------------------
 

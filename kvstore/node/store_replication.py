@@ -22,6 +22,7 @@ from kvstore.gateway.cluster.membership_requests import ChangeVoters
 from kvstore.gateway.cluster.peers import Announce, StorageRefused
 from kvstore.node.address_change_checks import complete, keep_notes, with_voters
 from kvstore.node.repairs import log_asked_rebuild, take_step, view_of
+from kvstore.node.source_watch import Point, Progress
 from kvstore.node.spares import begin_takeover
 from kvstore.protocol import MalformedFrame
 from kvstore.protocol.admin import MAX_MEMBERS, check_name, join_address, split_address, split_storage
@@ -186,6 +187,12 @@ class StoreReplication(ReplicationActor):
     def _fresh_news(self) -> Heard | None:
         heard, at = self._news
         return heard if self.now() - at <= HEARD_SECONDS else None
+
+    def progress(self, applied: Point | None) -> Progress:
+        """A node without a leader does not know how far the cluster is."""
+        holds = self._snapshot_manager.exports.entries.holds(self.now())
+        saved_indexes = tuple(index for index, keeps_up in holds if keeps_up)
+        return Progress(applied if self._core.leader_id else None, self._core.commit_index, saved_indexes)
 
     def stored(self) -> Stored | None:
         """Returns what the other members have stored, if this node leads."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -51,6 +51,7 @@ from kvstore.node.watch_channels import Port
 from kvstore.process.headroom import NODE_FLOOR_BYTES, Headroom
 from kvstore.process.memory_limit import MemoryGauge
 from kvstore.protocol.admin import split_address
+from kvstore.remedies import AlarmCause
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.compaction_policy import Compactor
 from kvstore.state_machine.lease_clock import outage_seconds
@@ -129,10 +130,21 @@ def build_system(
         sources.causes.append(certificate_watch.causes)
     if source_watch is not None:
         system.add(source_watch)
-        known = partial(applier.known_archives, origin.cluster_id)
-        sources.causes.append(lambda members: source_watch.causes(known(members)))
+        sources.causes.append(partial(_source_causes, source_watch, origin, applier, gateway, replication))
     _open_ports(system, settings, transport, gateway, replication, applier)
     return system
+
+
+def _source_causes(
+    watch: SourceWatch,
+    origin: Origin,
+    applier: StoreApplier,
+    gateway: GatewayActor,
+    replication: StoreReplication,
+    members: Configuration,
+) -> Iterator[AlarmCause]:
+    progress = replication.progress(None if gateway.gossip.is_behind() else applier.point())
+    return watch.causes(applier.known_archives(origin.cluster_id, members), progress)
 
 
 def _acquaint(

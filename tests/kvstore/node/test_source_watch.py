@@ -6,7 +6,18 @@ import pytest
 
 from kvstore.archive.owner import Owner
 from kvstore.node import source_watch
-from kvstore.node.source_watch import NO_BASE_YET, STALE_MS, End, Known, Source, SourceWatch, fault_of
+from kvstore.node.source_watch import (
+    NO_BASE_YET,
+    STALE_MS,
+    End,
+    Known,
+    Point,
+    Progress,
+    Source,
+    SourceWatch,
+    fault_of,
+    other_past,
+)
 from tests.harness.waiting import wait_for
 
 OLD, OWN = Owner("old", 1), Owner("own", 2)
@@ -71,4 +82,45 @@ def test_the_trouble_follows_a_source_that_hangs_fails_and_is_repaired(monkeypat
         until(lambda text: text.startswith("--allow-empty-source"))
     finally:
         answers.set()
+        watch.on_stop()
+
+
+NOW = Progress(Point(40, 5, 9000), 42, (38,))
+
+
+@pytest.mark.parametrize(
+    ("reach", "progress", "fault"),
+    [
+        (Point(38, 5, 9000), NOW, ""),
+        (Point(42, 6, 9500), NOW, ""),
+        (Point(50, 9, 9500), NOW._replace(applied=None), ""),
+        (Point(39, 5, 9500), NOW._replace(applied=Point(40, 5, 0)), ""),
+        (Point(43, 5, 9000), NOW, "never made"),
+        (Point(39, 6, 9000), NOW, "never made"),
+        (Point(39, 5, 9500), NOW, "never made"),
+        (Point(37, 5, 8000), NOW, "lacks changes"),
+    ],
+)
+def test_the_own_archive_ends_between_what_was_saved_and_the_present(reach, progress, fault):
+    found = other_past(archive(OWN)._replace(reach=reach), ARCHIVED, progress, 38)
+    assert fault in found and bool(found) == bool(fault)
+    assert not other_past(archive(OLD)._replace(reach=reach), ARCHIVED, progress, 38)
+
+
+def test_an_archive_that_has_refused_nodes_is_named():
+    source = archive(OWN)._replace(reach=Point(38, 5, 9000), has_met_fork=True)
+    assert "forked" in other_past(source, ARCHIVED, NOW, 38)
+
+
+def test_a_source_that_lags_is_named_until_it_has_what_was_saved_then(monkeypatch):
+    monkeypatch.setattr(source_watch, "FIRST_RETRY_SECONDS", 0.01)
+    reaches = [Point(37, 5, 8000)]
+    watch = SourceWatch("/mirror", lambda: archive(OWN)._replace(reach=reaches[-1]), may_be_empty=False)
+    watch.node = "n1"
+    watch.on_start()
+    try:
+        wait_for(lambda: list(watch.causes(ARCHIVED, NOW)))
+        reaches.append(Point(38, 5, 8000))
+        wait_for(lambda: not list(watch.causes(ARCHIVED, NOW._replace(saved_indexes=(40,)))))
+    finally:
         watch.on_stop()
