@@ -49,7 +49,7 @@ class _Draft:
 
 class Archiver:
     """Owned by one thread. Other threads read its fields, and the keeper's sets `needed_index`,
-    `based_index` and `listed_index`."""
+    `based_index`, `listed_index` and `has_met_fork`."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class Archiver:
         self.based_index = catalog.restorable_index
         self._complete_at: float | None = None  # all that was acknowledged before is saved
         self._tell_at = 0.0
-        self._tail, self._has_met_fork = read_tail(storage, catalog), catalog.has_met_fork
+        self._tail, self.has_met_fork = read_tail(storage, catalog), catalog.has_met_fork
         self._last_base = max(catalog.bases, default=None)
         self._sure_until = 0.0  # for this long, the nodes' log is known to continue the archive
         self._why_disputed = why_disputed(storage, catalog)
@@ -188,14 +188,15 @@ class Archiver:
         have compacted the entries that show it."""
         if self._why_disputed:
             raise WrongArchive(self._why_disputed)
+        has_met_fork = self.has_met_fork  # first, so that the comparison knows of it
         if why := self._why_forked(endpoint, status):
             with suppress(ArchiveUnavailable):
                 self._storage.write(FORKED_NAME, b"")
             raise forked(self._storage, why)
-        if self._has_met_fork:  # these nodes have proved to be the right ones
+        if has_met_fork:  # these nodes have proved to continue the archive
             with suppress(ArchiveUnavailable):
                 self._storage.delete(FORKED_NAME)
-            self._has_met_fork = False
+            self.has_met_fork = False
         self._sure_until = self._now() + SURE_SECONDS
         self.status, self.owner = status, self._stored_owner
 
@@ -230,8 +231,12 @@ class Archiver:
         if not self.saved_index or (is_sure and status.applied_index == self.saved_index):
             return ""
         is_same = None if is_sure else self._compare(endpoint, self._tail.first_index)
-        if is_same is None and self._has_met_fork:
-            return "an archiver has found that before, and the entries can no longer be compared"
+        if is_same is None and not is_sure and self.has_met_fork:
+            return (
+                f"the file {FORKED_NAME} there says that an archiver has refused nodes before, and the "
+                "entries can no longer be compared. If those were other nodes, and only these have written "
+                "the archive, delete that file. Otherwise these are the refused ones"
+            )
         if is_same is None:
             is_same = self._compare(endpoint, self.saved_index)
         if is_same is None and not is_sure:

@@ -10,6 +10,7 @@ archive is *disputed*: no archiver writes it, and its newest moment is not resto
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from hashlib import sha256
 from typing import Final, NamedTuple
@@ -23,6 +24,15 @@ from raft.core.entries import EntryBatch
 
 TAIL_ENTRIES: Final = 32  # single entries, such as the first of a term, are often alike in two logs
 _MAX_REASON_BYTES: Final = 1000
+_FIRST_INDEX: Final = re.compile("from log index ([0-9]{1,19}) on")  # each reason of a dispute says this
+
+
+class Dispute(NamedTuple):
+    log_index: int  # of the first entry that the pasts do not share; 0: the file is damaged
+    why: str
+
+    def __str__(self) -> str:
+        return self.why
 
 
 class Tail(NamedTuple):
@@ -74,14 +84,21 @@ def dispute(storage: Storage, why: str) -> WrongArchive:
     return WrongArchive(_with_remedy(storage, why))
 
 
-def why_disputed(storage: Storage, catalog: Catalog) -> str:
-    """Returns nothing if no archiver has noted a dispute. Raises ArchiveUnavailable."""
+def read_dispute(storage: Storage, catalog: Catalog) -> Dispute | None:
+    """Returns None if no archiver has noted a dispute. Raises ArchiveUnavailable."""
     if DISPUTED_NAME not in catalog.sizes:
-        return ""
+        return None
     why = ""
     with suppress(DamagedArchive, FileMissing):
         why = storage.read(DISPUTED_NAME)[:_MAX_REASON_BYTES].decode(errors="replace").strip()
-    return _with_remedy(storage, why if why and why.isprintable() else "the archive has two pasts")
+    index = int(match[1]) if (match := _FIRST_INDEX.search(why)) else 0
+    return Dispute(index, why if why and why.isprintable() else "the archive has two pasts")
+
+
+def why_disputed(storage: Storage, catalog: Catalog) -> str:
+    """Returns nothing if no archiver has noted a dispute. Raises ArchiveUnavailable."""
+    found = read_dispute(storage, catalog)
+    return _with_remedy(storage, found.why) if found else ""
 
 
 def _with_remedy(storage: Storage, why: str) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from kvstore.archive.catalog import PREFIXES, Base, Catalog, LogFile, Mark, time_of
+from kvstore.archive.catalog import FORKED_NAME, PREFIXES, Base, Catalog, LogFile, Mark, time_of
 from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissing, WrongArchive
 from kvstore.archive.fork import dispute, why_disputed
 from kvstore.archive.log_file import Content, decode_log_file, encode_log_file
@@ -113,6 +113,13 @@ class Keeper:
         """Reads one small file, so it may be asked often. Other failures are for the next round to tell."""
         with suppress(ArchiveUnavailable):
             return read_owner(self._storage) is None
+        return False
+
+    def has_met_fork(self) -> bool:
+        """Whether any archiver has refused nodes. It is as cheap as is_emptied()."""
+        with suppress(ArchiveUnavailable, DamagedArchive, FileMissing):
+            self._storage.read(FORKED_NAME)
+            return True
         return False
 
     def tell_of_loss(self) -> None:

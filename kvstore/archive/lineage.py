@@ -121,7 +121,9 @@ class Lineage:
                 return (
                     f"the cluster {part.cluster_id} still served after {based[-1].cluster_id} had replaced "
                     f"it. If the second one is right, delete {part.storage.address}/{OUTLIVED_NAME}. If not, "
-                    f"delete {based[-1].storage.address} and {address}/{NEWEST_NAME}"
+                    f"delete {based[-1].storage.address} and {address}/{NEWEST_NAME}. If programs have used "
+                    "the second one, go back to the first only with `assent cluster recover`, which raises "
+                    "the revision"
                 )
             if part.folder and part.catalog.bases and part.folder not in replaced:
                 return (

@@ -1,7 +1,7 @@
 """Rebuilds the store of a moment from an archive: restores a base, and applies the entries behind it.
 
 A damaged or missing file is gone around if other files have the same entries. It is named in any case.
-A replay ends where two files disagree, and uses no base that follows such a fork.
+A replay ends where two files disagree, or where a dispute begins, and uses no base that follows that.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from typing import Final
 
 from kvstore.archive.catalog import Base, Catalog, LogFile, Mark, Span, time_of
 from kvstore.archive.errors import BeyondTheEnd, DamagedArchive, FileMissing, NoSuchMoment, WrongArchive
+from kvstore.archive.fork import Dispute, read_dispute
 from kvstore.archive.log_file import LATER_VERSION, batches_of, damaged, decode_log_file
-from kvstore.archive.overlaps import Overlaps
+from kvstore.archive.overlaps import Fork, Overlaps
 from kvstore.archive.owner import Owner
 from kvstore.archive.stops import AtIndex, AtRevision, AtTime, Bodies, Stop
 from kvstore.archive.storage import Storage, blocks_of, read_catalog
@@ -86,6 +87,7 @@ class Replay:
         self._read: set[str] = set()  # the names of log files
         self.damages: dict[str, str] = {}  # what is wrong, by the name of the file
         self._overlaps = Overlaps(storage)
+        self._dispute = read_dispute(storage, self.catalog)
         self._forks: dict[int, str] = {}  # by the index at which one has ended a replay
 
     def newest(self) -> tuple[Rebuilt, str]:
@@ -100,10 +102,8 @@ class Replay:
         Renewals of leases and the like go on without a revision. They are left out, so that the result is the
         same whenever the archive is read.
         """
-        earlier = [base for base in self.catalog.bases if base.mark.revision <= revision]
-        self._check_start(earlier, f"revision {revision}")
-        span, damages = self._span_of(earlier[-1]), len(self.damages)
-        bases = [base for base in span.bases if base.mark.revision < revision] or span.bases[:1]
+        last, bases = self._bases_before(revision)
+        span, damages = self._span_of(last), len(self.damages)
         with suppress(DamagedArchive):
             rebuilt = self._run(bases, stop := _OnReaching(revision))
             if rebuilt.machine.revision == revision:
@@ -111,10 +111,21 @@ class Replay:
                 if rebuilt.machine.applied_index != index:
                     del rebuilt  # one store at a time
                     rebuilt = self._run(bases, AtIndex(index))
-                if len(self.damages) == damages or earlier[-1] in bases:
+                if len(self.damages) == damages or last in bases:
                     return rebuilt
             del rebuilt
         return self.at_revision(revision)  # which goes around damage, or says why it cannot
+
+    def on_reaching(self, revision: int) -> Rebuilt:
+        """Returns the store right behind the write that made `revision`, or as near as the archive has it."""
+        return self._run(self._bases_before(revision)[1], _OnReaching(revision))
+
+    def _bases_before(self, revision: int) -> tuple[Base, list[Base]]:
+        """Returns the last base that is not beyond `revision`, and those from which to replay its write."""
+        earlier = [base for base in self.catalog.bases if base.mark.revision <= revision]
+        self._check_start(earlier, f"revision {revision}")
+        bases = self._span_of(earlier[-1]).bases
+        return earlier[-1], [base for base in bases if base.mark.revision < revision] or bases[:1]
 
     def _settle(self, rebuilt: Rebuilt, span: Span) -> int:
         """Returns the index of the last change of settings at this revision. May apply entries beyond it."""
@@ -234,8 +245,10 @@ class Replay:
             )
 
     def _why_short(self, rebuilt: Rebuilt, wanted_index: int) -> str:
-        """Returns nothing if the store has all entries up to `wanted_index`."""
+        """Returns nothing if the store has all entries up to `wanted_index`, and no dispute follows."""
         index = rebuilt.machine.applied_index
+        if self._dispute and self._dispute.log_index == index + 1:  # also if a gap begins there
+            return self._dispute.why
         if index >= wanted_index:
             return ""
         if index in self._forks:
@@ -284,10 +297,17 @@ class Replay:
         why = "; ".join(dict.fromkeys(self.damages[base.name] for base in bases[-3:]))
         raise DamagedArchive(f"no base backup up to then can be restored: {why}. {_LIST}")
 
+    def _fork(self, after_index: int, last_index: int) -> Fork | Dispute | None:
+        """Returns where the pasts part. Behind a dispute, the files may all be of one past, and agree."""
+        fork, dispute = self._overlaps.fork(self._usable, after_index, last_index), self._dispute
+        if dispute and 0 < dispute.log_index <= (fork.log_index - 1 if fork else last_index):
+            return dispute
+        return fork
+
     def _restore(self, base: Base) -> Rebuilt | None:
         if base.name in self.damages:
             return None
-        if fork := self._overlaps.fork(self._usable, self.catalog.index_before(base), base.log_index):
+        if fork := self._fork(self.catalog.index_before(base), base.log_index):
             self.damages[base.name] = str(fork)  # the changes behind it may be of the other past
             return None
         gc.collect()  # the store of an earlier try has cycles
@@ -325,7 +345,7 @@ class Replay:
                 with closing(self._read_ahead(self._usable.chain(index))) as log_files:
                     for log_file, data in log_files:
                         name = log_file.name
-                        fork = self._overlaps.fork(self._usable, index, log_file.last_index)
+                        fork = self._fork(index, log_file.last_index)
                         for batch in self._batches_in(log_file, data, rebuilt.cluster_id):
                             if fork and batch.last_index >= fork.log_index:
                                 self._forks[max(index, fork.log_index - 1)] = str(fork)

@@ -1,14 +1,16 @@
 """Makes the data directory of a node from a moment of an archive, or a backup file.
 
-Users and keys that the archive's last moment no longer has are removed: they may have leaked. Comparing the
-two moments also finds removals within a gap, and is not misled by attempts that the cluster refused.
-For the same reason, a login of etcd's clients that the last moment asks for is switched on.
+Users and keys that this cluster or a later one no longer has at its end are removed: they may have leaked.
+Comparing moments also finds removals within a gap, and is not misled by attempts that a cluster refused.
+For the same reason, a login of etcd's clients that any of these ends asks for is switched on.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from datetime import datetime
+from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
@@ -41,15 +43,24 @@ class Moment(NamedTuple):
 
 
 class _Access(NamedTuple):
-    """Who could use a cluster at its last moment."""
+    """Who could use a cluster at one moment, such as its end."""
 
     users: list[User]
     must_log_in: bool
     gaps: list[tuple[int, int]]  # the revisions that its restores have left out
+    mark: Mark
+    log_index: int
+    # The number of a user or a key is the index of the entry that added it. The cluster never had those of
+    # the wanted moment with a number above this one.
+    shared_index: float = inf
 
     @classmethod
-    def of(cls, machine: StoreMachine) -> _Access:
-        return cls(machine.users.frozen(), machine.users.must_log_in, machine.history.gaps)
+    def of(cls, rebuilt: Rebuilt) -> _Access:
+        machine = rebuilt.machine
+        users = machine.users
+        return cls(
+            users.frozen(), users.must_log_in, machine.history.gaps, rebuilt.mark, machine.applied_index
+        )
 
     def went_back_to(self, revision: int) -> int:
         """Returns the earlier revision from which the cluster comes, or 0 if it comes from this one."""
@@ -80,73 +91,95 @@ def moment_of(
     if when is None:
         rebuilt = store_at(replay, None)
         return Moment(rebuilt, rebuilt.mark, [], [], list(replay.damages.values()), [])
-    rebuilt, why_short = _last_known([replay, *later])
-    last, known_to = _Access.of(rebuilt.machine), rebuilt.mark
-    last_cluster, last_index = rebuilt.cluster_id, rebuilt.machine.applied_index
-    stop = None if isinstance(when, int) or later else AtTime.by(rebuilt.machine, ms_of(when))
+    rebuilt, why_short = replay.newest()
+    own = _Access.of(rebuilt)
+    stop = None if isinstance(when, int) else AtTime.by(rebuilt.machine, ms_of(when))
     del rebuilt  # one store at a time
+    ends, unknown = _ends_of(later)
+    unknown = [_unknown_after(own.mark, why_short)] * bool(why_short) + unknown
+    reached = _on_reaching(replay, when) if keeps_users and isinstance(when, int) else None
 
     def rebuild() -> Rebuilt:
-        return replay.settled_at(when) if isinstance(when, int) else replay.at_time(ms_of(when), stop)
+        return replay.settled_at(when) if isinstance(when, int) else replay.at_time(ms_of(when), copy(stop))
 
     rebuilt, of_users = rebuild(), list[str]()
-    if later and not keeps_users and last.went_back_to(revision := rebuilt.machine.revision):
+    revision = rebuilt.machine.revision
+    if any(end.went_back_to(revision) for end in ends):
         del rebuilt
-        last, doubt = _across_branches(last, [replay, *later], revision)
-        rebuilt, of_users = rebuild(), [doubt]
+        ends, doubts = _with_branches(ends, replay, revision)
+        rebuilt, of_users = rebuild(), [] if keeps_users else doubts
     machine = rebuilt.machine
-    is_earlier = last_cluster != rebuilt.cluster_id or last_index > machine.applied_index
-    added = _added(machine.users.frozen(), last.users) if is_earlier else []
-    removed, changed = _remove_users(machine, last.users) if is_earlier and not keeps_users else ([], [])
-    if is_earlier and last.must_log_in and not machine.users.must_log_in:
+    ends = [own] * (own.log_index > machine.applied_index) + ends
+    added = _added(machine.users.frozen(), ends)
+    removed, changed = ([], []) if keeps_users else _remove_users(machine, ends)
+    if reached:
+        of_users += _not_undone(reached, _Access.of(rebuilt))
+    if any(end.must_log_in for end in ends) and not machine.users.must_log_in:
         of_users.append(_keep_login(machine, keeps_users=keeps_users))
-    warnings = [text for text in dict.fromkeys(replay.damages.values()) if text not in why_short] + of_users
-    if known_to.revision > machine.revision:
+    said = " ".join(unknown)
+    warnings = [text for text in dict.fromkeys(replay.damages.values()) if text not in said] + of_users
+    if ends and ends[-1].mark.revision > revision:
         warnings.append(
-            f"the archive goes on to {known_to}; those later changes are left out, also of quotas"
+            f"the archive goes on to {ends[-1].mark}; those later changes are left out, also of quotas"
         )
-    if why_short:
-        warnings.append(f"what happened after {known_to} is unknown, removals of users, too: {why_short}")
-    return Moment(rebuilt, rebuilt.mark, removed, changed, warnings, added)
+    return Moment(rebuilt, rebuilt.mark, removed, changed, warnings + unknown, added)
 
 
-def _last_known(replays: Sequence[Replay]) -> tuple[Rebuilt, str]:
-    """Returns the last moment that can be restored of any cluster, and why later ones cannot."""
-    why_short = ""
-    for replay in reversed(replays[1:]):
+def _ends_of(replays: Sequence[Replay]) -> tuple[list[_Access], list[str]]:
+    """Returns the last moment that can be restored of each cluster, and why later ones cannot."""
+    ends, unknown = [], []
+    for replay in replays:
         try:
-            rebuilt, why = replay.newest()
+            rebuilt, why_short = replay.newest()
         except DamagedArchive as error:
-            why_short = str(error)
+            unknown.append(_unknown_after(replay.catalog.bases[0].mark, str(error)))
+            continue
+        ends.append(_Access.of(rebuilt))
+        unknown += [_unknown_after(rebuilt.mark, why_short)] * bool(why_short)
+        del rebuilt
+    return ends, unknown
+
+
+def _unknown_after(mark: Mark, why: str) -> str:
+    return f"what happened after {mark} is unknown, removals of users, too: {why}"
+
+
+def _with_branches(ends: list[_Access], replay: Replay, revision: int) -> tuple[list[_Access], list[str]]:
+    """Notes where each cluster has left the past of `revision`. Also returns what a person should know."""
+    shared, doubts = dict[int, float](), []
+    for before in sorted({end.went_back_to(revision) for end in ends} - {0}):
+        went_back = f"a later cluster went back to revision {before}"
+        try:
+            shared[before] = replay.settled_at(before).machine.applied_index
+        except (DamagedArchive, NoSuchMoment):
+            doubts.append(
+                f"{went_back}, and users and keys that it never had cannot be told from removed ones"
+            )
         else:
-            return rebuilt, why or why_short
-    rebuilt, why = replays[0].newest()
-    return rebuilt, why or why_short
+            doubts.append(
+                f"{went_back}. Users and keys from after that stay, even if it added and removed them again"
+            )
+    return [end._replace(shared_index=shared.get(end.went_back_to(revision), inf)) for end in ends], doubts
 
 
-def _across_branches(last: _Access, replays: Sequence[Replay], revision: int) -> tuple[_Access, str]:
-    """Adds the users and keys that the last cluster never had, as the cluster before it left them.
-
-    Also returns what a person should know of that.
-    """
-    if not (before := last.went_back_to(revision)) or len(replays) == 1:
-        return last, ""
-    went_back = f"a later cluster went back to revision {before}"
+def _on_reaching(replay: Replay, revision: int) -> _Access | None:
     try:
-        index = replays[0].settled_at(before).machine.applied_index
-        earlier = _Access.of(_last_known(replays[:-1])[0].machine)
-    except (DamagedArchive, NoSuchMoment):
-        return last, f"{went_back}, and users and keys that it never had cannot be told from removed ones"
-    earlier, _ = _across_branches(earlier, replays[:-1], revision)
-    # The number of a user or a key is the index of the entry that added it.
-    users = [user for user in earlier.users if user.number > index]
-    names, numbers = {user.name for user in users}, {user.number for user in users}
-    keys = {user[:2]: [key for key in user.keys if key.number > index] for user in earlier.users}
-    for user in last.users:
-        if user.name not in names and user.number not in numbers:
-            users.append(user._replace(keys=(*user.keys, *keys.get(user[:2], ()))))
-    doubt = f"{went_back}. Users and keys from after that stay, even if it added and removed them again"
-    return _Access(users, last.must_log_in or earlier.must_log_in, last.gaps), doubt
+        return _Access.of(replay.on_reaching(revision))
+    except DamagedArchive:
+        return None  # the replay has noted the damage, which is named
+
+
+def _not_undone(reached: _Access, settled: _Access) -> list[str]:
+    """Changes of users make no revision, so a revision cannot name the moment before them."""
+    then, now = ({user.name: user for user in each.users} for each in (reached, settled))
+    names = [name for name in then | now if then.get(name) != now.get(name)]
+    names += ["the login of etcd's clients"] * (reached.must_log_in != settled.must_log_in)
+    if not names:
+        return []
+    return [
+        f"--keep-users does not undo what changed between revision {settled.mark.revision} and the next one: "
+        f"{', '.join(names)}. To undo that, too, name an earlier revision, or a time before it with --at"
+    ]
 
 
 def _keep_login(machine: StoreMachine, *, keeps_users: bool) -> str:
@@ -160,33 +193,39 @@ def _keep_login(machine: StoreMachine, *, keeps_users: bool) -> str:
     return f"{later}, and stays on. --keep-users leaves it off"
 
 
-def _added(earlier: list[User], later: list[User]) -> list[str]:
-    by_number, added = {user.number: user for user in earlier}, []
-    for user in later:
-        if (then := by_number.get(user.number)) is None or then.name != user.name:
-            added.append(user.name)
-        else:
-            added += [f"{user.name}/{key.label}" for key in user.keys if key not in then.keys]
-    return added
+def _added(users: list[User], ends: list[_Access]) -> list[str]:
+    """An end counts only if no later cluster comes from this moment: that one may have removed its users."""
+    first = max((position for position, end in enumerate(ends) if end.shared_index == inf), default=0)
+    by_number, added = {user.number: user for user in users}, []
+    for end in ends[first:]:
+        # What a cluster has from before it went back is not new. This moment has lost it on purpose.
+        old_index = 0 if end.shared_index == inf else end.shared_index
+        for user in end.users:
+            if (then := by_number.get(user.number)) is None or then.name != user.name:
+                added += [user.name] * (user.number > old_index)
+            else:
+                new = [key for key in user.keys if key not in then.keys and key.number > old_index]
+                added += [f"{user.name}/{key.label}" for key in new]
+    return list(dict.fromkeys(added))
 
 
-def _remove_users(machine: StoreMachine, later: list[User]) -> tuple[list[str], list[str]]:
+def _remove_users(machine: StoreMachine, ends: list[_Access]) -> tuple[list[str], list[str]]:
     """Users and keys are compared by their numbers: a name may have been given again."""
     users, index = machine.users, machine.applied_index
-    by_number = {user.number: user for user in later}
+    # A cluster that was restored from an earlier moment gives numbers again, so the name must agree, too.
+    known = [(end.shared_index, {(user.name, user.number): user for user in end.users}) for end in ends]
     removed, changed = [], []
     for user in users.frozen():
-        # A cluster that was restored from an earlier moment gives numbers again.
-        if user.number not in by_number or by_number[user.number].name != user.name:
+        if any(user.number <= shared and (user.name, user.number) not in had for shared, had in known):
             users.change(index, REMOVE_USER, user.name, [])
             removed.append(user.name)
     for user in users.frozen():
-        then = by_number[user.number]
+        later = [(shared, had[user.name, user.number]) for shared, had in known if user.number <= shared]
         for key in user.keys:
-            if key not in then.keys:
+            if any(key.number <= shared and key not in then.keys for shared, then in later):
                 users.change(index, REMOVE_KEY, user.name, [key.label.encode()])
                 removed.append(f"{user.name}/{key.label}")
-        if user._replace(keys=()) != then._replace(keys=()):
+        if any(user._replace(keys=()) != then._replace(keys=()) for _, then in later):
             changed.append(user.name)
     return removed, changed
 

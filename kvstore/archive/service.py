@@ -144,6 +144,7 @@ class Service:
                 if self._keeper.is_emptied():
                     archiver.based_index = 0  # so the nodes no longer hear of a good lag
                     self._keeper.tell_of_loss()
+                archiver.has_met_fork = self._keeper.has_met_fork()
                 probe_at = time.monotonic() + PROBE_WRITES * self._storage.write_every_seconds
             is_urgent = archiver.based_index < archiver.needed_index and not retry_seconds
             if archiver.owner and archiver.needed_index and (is_urgent or time.monotonic() >= due_at):
@@ -193,7 +194,7 @@ def keep_up(
     assert owner is not None, "no node has been asked yet"
     saved_index = archiver.saved_index  # before the listing, which must therefore have it
     catalog = keeper.catalog(owner)
-    archiver.listed_index = catalog.last_index
+    archiver.listed_index, archiver.has_met_fork = catalog.last_index, catalog.has_met_fork
     if catalog.restorable_index < (last_index := max(catalog.last_index, saved_index)):
         was_whole = archiver.needed_index <= archiver.based_index
         # The gap may have been written by any archiver.

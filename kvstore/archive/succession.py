@@ -81,8 +81,7 @@ class ClusterFolder:
                 raise WrongArchive(
                     f"{self.root.address} has gone on with a restored cluster, but these nodes still serve: "
                     f"{Lineage(self.root).why_uncertain()}. First stop the wrong one, "
-                    "or give it a new archive. If programs have used the restored cluster, go back to these "
-                    "nodes only with `assent cluster recover`, which raises the revision"
+                    "or give it a new archive"
                 )
         elif lineage.based[-1:] == [own]:
             # A lost cluster must not hide that the files of its successor are missing.

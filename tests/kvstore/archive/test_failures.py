@@ -270,7 +270,7 @@ def test_nodes_that_were_set_back_are_refused_also_when_they_have_compacted_the_
         world.work()
     world.first_index = len(world.log)
     world.start()
-    with pytest.raises(WrongArchive, match="older copies"):
+    with pytest.raises(WrongArchive, match=r"the file forked.*older copies"):
         world.save()
     assert (world.catalog.bases, world.catalog.log_files) == (before.bases, before.log_files)
 
@@ -305,6 +305,19 @@ def test_the_right_nodes_go_on_after_a_copy_of_them_was_refused():
     world.start()
     run_for(world, 1, 1)
     assert is_whole(world) and not world.catalog.has_met_fork
+
+
+def test_a_running_archiver_ends_the_refusal_that_a_copy_has_left():
+    world = World()
+    run_for(world, 2, 1)
+    with pytest.raises(WrongArchive):
+        World(world.storage).save()
+    assert world.keeper.has_met_fork()
+    run_for(world, 2, 1)
+    world.first_index = len(world.log)
+    world.start()
+    run_for(world, 1, 1)
+    assert not world.keeper.has_met_fork()
 
 
 def test_a_log_that_cannot_be_compared_gets_a_new_base():

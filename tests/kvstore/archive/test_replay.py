@@ -198,6 +198,20 @@ def test_a_login_that_was_switched_on_later_stays_on(has_root, keeps_users):
     assert restored.users.must_log_in != keeps_users and "login" in moment.warnings[0]
 
 
+def test_changes_of_users_that_a_revision_cannot_undo_are_named():
+    world = World()
+    world.write(*(change(ADD_USER, name) for name in ("app", "other")))
+    world.save()
+    world.work()
+    revision = world.machine.revision
+    world.write(change(REMOVE_USER, "app"))
+    world.work()
+    world.save()
+    for when, is_named in ((revision, True), (revision - 1, False)):
+        warning = moment_of(Replay(world.storage), when, keeps_users=True).warnings[0]
+        assert ("the next one: app. " in warning) == is_named
+
+
 def test_a_snapshot_of_a_moment_is_not_held_in_memory():
     world, size_bytes = World(), 32 << 20
     world.write(*(protocol.put_body(0, 0, 0, b"/%d" % key, bytes(size_bytes >> 7)) for key in range(128)))

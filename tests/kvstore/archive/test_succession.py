@@ -22,7 +22,7 @@ from kvstore.key_files import write_encryption_key
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
 from kvstore.protocol.users import user_body
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_USER
+from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
 from tests.harness.bodies import confirm_users_body
 from tests.kvstore.archive.successors import Cluster, founded
 from tests.kvstore.archive.world import HOUR, records
@@ -211,7 +211,7 @@ def test_a_cluster_that_outlives_its_successor_s_arrival_needs_a_person(site, ri
     old.is_serving = True
     with pytest.raises(WrongArchive, match="still serve"):
         old.live()
-    site.refuses("still served")
+    site.refuses("still served.*assent cluster recover")
     if right == "new":
         (site.path / "outlived").unlink()
         site.restores(new)
@@ -271,6 +271,25 @@ def test_users_that_a_successor_never_had_do_not_count_as_removed(site, tmp_path
     moment = Lineage(site.root).moment_of(revision)
     assert (moment.removed, moment.added) == (["leaked", "gone"], []) and "went back" in moment.warnings[0]
     assert [user.name for user in moment.rebuilt.machine.users.frozen()] == ["web", "between"]
+
+
+@pytest.mark.parametrize("is_too_early", [False, True])
+def test_a_successor_from_before_a_revocation_does_not_undo_it(site, tmp_path, is_too_early):
+    first = site.first()
+    first.write(*(user_body(0, 0, 0, ADD_USER, name) for name in ("leaked", "web", "weak", "early")))
+    first.write(user_body(0, 0, 0, ADD_KEY, "web", b"old", b"1" * 32))
+    backup = backup_of(first.live(), tmp_path / "backup")
+    if is_too_early:
+        first.work()
+        first.write(user_body(0, 0, 0, REMOVE_USER, "early"))
+        first.live()
+    revision = first.machine.revision
+    first.work()
+    first.write(user_body(0, 0, 0, REMOVE_USER, "leaked"), user_body(0, 0, 0, REMOVE_KEY, "web", b"old"))
+    first.write(user_body(0, 0, 0, SET_PASSWORD, "weak", b"x"))
+    site.after(first.live(), backup).join().live()
+    moment = Lineage(site.root).moment_of(revision)
+    assert (moment.removed, moment.changed, moment.added) == (["leaked", "web/old"], ["weak"], [])
 
 
 def test_each_restore_needs_a_confirmation_of_its_own(site, tmp_path):

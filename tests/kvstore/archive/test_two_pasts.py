@@ -127,6 +127,9 @@ def test_the_archiver_of_quiet_nodes_notices_a_copy_that_is_ahead(has_gap):
     with pytest.raises(WrongArchive, match=f"from log index {len(original.log) + 1} on"):
         original.save()
     check_is_forked(original, original.machine.revision)
+    assert f"nothing after revision {original.machine.revision} " in " ".join(Lineage(copy.storage).verify())
+    with pytest.raises(DamagedArchive, match="two pasts"):
+        Lineage(copy.storage).moment_of(copy.machine.revision)
 
 
 def test_two_pasts_that_an_earlier_version_has_merged_into_one_file_are_found():
