@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final, Never, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Never, TypeVar, cast, overload
 
 from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.callbacks import not_awaited
@@ -36,8 +36,8 @@ from kvstore.client.results import Event, KeyValue, WatchBatch
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, ClientClosed, Compacted, RequestRefused, Unreachable
 from kvstore.recipes.background_steps import Background, Bell, Next, OffLoop
-from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State, why_older
-from kvstore.recipes.cache_proof import Proof
+from kvstore.recipes.cache_file import CacheFile, CacheFileUnusable, FileName, State
+from kvstore.recipes.cache_proof import Proof, why_lost
 from kvstore.recipes.callback_queue import CallbackQueue
 from kvstore.recipes.recipe_base import Do, Recipe, is_awaited
 from kvstore.recipes.uwsgi_master import is_uwsgi_master
@@ -73,14 +73,15 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     """A mapping of all names below a path to their values: `with Cache(client, path) as cache`, or start().
 
     With `prefix=True` it follows all keys that begin with `path`, and a name is what comes after that.
-    Reading never blocks. The cache holds all these keys and values in memory, however many there are.
+    Only the first read in a forked child may block, for a second at most. The cache holds all these keys
+    and values in memory, however many there are.
     After a restore of the cluster, reading raises ClusterMismatch: make a new client and a new cache.
 
     `on_change` is called with each Changed, one after the other, and first for what is there at the start.
     Whatever it raises is logged. It cannot wait for its own cache.
 
     With a `file`, the cache keeps its last state there, and starts from it if the cluster does not answer.
-    It keeps that state, and warns, if the cluster comes back empty or older.
+    It keeps a copy of that state, and warns, if the cluster comes back empty or older.
 
     The whole file is replaced in one step: at the start, at most once a second after changes, once a minute
     without, and by close(). A file that is damaged, of other keys or of a later format is renamed to
@@ -112,6 +113,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._proof = Proof(self._prefix)
         self._greeting: object = None  # the client's last one at which the copy was of the store's history
         self._loss = ""  # how the store has shown another history, until everything is read again
+        self._unreported: Changes = []  # of a new state, while that is saved
         self._starting_in = 0  # the process whose start() is under way: nothing follows there yet
         self._fresh_at = float("-inf")  # at this time, the copy had all changes
         self._warned_of: float | None = None  # the last `_fresh_at` that the log has called stale
@@ -415,25 +417,18 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """Warns, and keeps the file, if the cluster seems to have lost what the cache or its file had."""
         former, reason = self._filed, ""
         if former is not None and former.items:
-            reason = why_older(former, read)
-            if not (reason or read.items or (yield from self._was_here(former))):
-                reason = "the cluster has none of these keys"
-        if self._greeting is not None and (loss := self._loss or why_older(self._state(), read)):
-            text = "event=cache_read_again prefix=%r reason=%r effect=%r"
-            client_log().warning(text, self._prefix, loss, "the copy has what the cluster has now")
-            if not reason:
-                former, reason = self._state(), loss
-        if reason and self._file is not None and former is not None and former.items:
-            yield OffLoop(partial(self._file.keep, former, reason))
+            reason = yield from why_lost(former, read)
+        if self._greeting is not None:
+            own = self._state()
+            if loss := self._loss or (yield from why_lost(own, read)):
+                text = "event=cache_read_again prefix=%r reason=%r effect=%r"
+                client_log().warning(text, self._prefix, loss, "the copy has what the cluster has now")
+                former, reason = (former, reason) if reason else (own, loss)
+        if self._file is not None:
+            if is_lost := bool(reason and former and former.items):
+                yield OffLoop(partial(self._file.keep, cast(State, former), reason))
+            self._file.note_read(is_all_lost=is_lost, has_keys=bool(read.items))
         self._filed, self._loss = None, ""
-
-    def _was_here(self, state: State) -> Steps[bool]:
-        """Tells whether the cluster's own history has this state, so that its keys were merely deleted."""
-        item = next(iter(state.items.values()))
-        try:
-            return bool((yield kv.get_call(item.key, "linearizable", state.revision)) == item)
-        except Compacted:
-            return False
 
     def _replace(self, state: State, *, is_read: bool = False) -> Steps[None]:
         """Takes a state that was read from the cluster or from the file, and reports the differences."""
@@ -442,11 +437,16 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._copy, self._revision, self._fresh_at = state
         if is_read:
             self._is_outdated, self._void, self._read_by = False, None, os.getpid()
+        names = sorted(former.keys() | items.keys())
+        self._unreported += [(name, items.get(name), former.get(name)) for name in names]
         self._bell.ring()
         if is_read and self._file is not None:
             yield OffLoop(self._save)
-        names = sorted(former.keys() | items.keys())
-        yield from self._report([(name, items.get(name), former.get(name)) for name in names])
+        yield from self._report_rest()
+
+    def _report_rest(self) -> Steps[None]:
+        changes, self._unreported = self._unreported, []
+        yield from self._report(changes)
 
     def _accept(self, items: Items, revision: int) -> None:
         """For a subclass: called with each new state, before anybody can wait for its revision."""
@@ -468,7 +468,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         """The background loop that follows changes. An outage does not end it."""
         is_told = False
         self._is_outdated |= self._read_by != os.getpid()
-        yield from self._callbacks.tell()  # what an earlier follower has left
+        yield from self._report_rest()  # what an interrupted start or an earlier follower has left
         while self._end is None:
             try:
                 if not (self._is_outdated or self._is_proven()):

@@ -8,8 +8,8 @@ line, in hexadecimal digits. In version 1, a MessagePack array follows:
 - the time at which the state was known to be up to date, in seconds since 1970,
 - an array with `[name, value, create_revision, mod_revision, version, lease]` for each key.
 
-The file is replaced as a whole, so programs may share it. It is never replaced by a state that was
-fresh at an earlier time. Only its owner can read it.
+The file is replaced as a whole, so programs may share it. It is never replaced by an older state.
+Only its owner can read it.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import count
 from typing import Final, NamedTuple, TypeAlias
 
 import msgpack
@@ -68,20 +69,6 @@ class State(NamedTuple):
     fresh_at: float
 
 
-def why_older(former: State, read: State) -> str:
-    """Returns how a state shows that the cluster has lost writes, or nothing. A restore raises the revision
-    of the store, but not those of the keys."""
-    if read.revision < former.revision:
-        return f"the cluster is at revision {read.revision}, and was at {former.revision}"
-    for name, item in read.items.items():
-        known = former.items.get(name)
-        if known is not None and item.mod_revision < known.mod_revision:
-            return f"the cluster has an older value of {item.key.decode(errors='replace')}"
-        if item.mod_revision <= former.revision and item != known:
-            return f"the cluster has another value of {item.key.decode(errors='replace')}"
-    return ""
-
-
 class CacheFile:
     """Owned by one cache. Any thread may call its methods."""
 
@@ -97,9 +84,13 @@ class CacheFile:
         self._tried_at = -math.inf
         self._is_unusable = False  # the file has something else, which must not be lost
         self._is_failing = False
-        self._is_held = False  # the file has a state that the cluster has lost, and nothing has changed since
-        self._former: State | None = None  # that state, until it has a file of its own
+        self._changed_at = -math.inf  # when the cache last got a change from the cluster
+        self._is_held = (
+            False  # the cluster has lost all keys, so the file keeps them until there is a new one
+        )
+        self._former: tuple[str, State] | None = None  # a lost state with its file, until that is written
         self._loaded_date = math.nan, 0.0  # the `fresh_at` of the loaded state, and its exact date
+        self._lost_revision = 0  # of that state, until the file is replaced
         self._own_line = b""  # the first line of the file that this object has written last
         register(self)
 
@@ -113,7 +104,9 @@ class CacheFile:
         """Returns the state in the file, or why it cannot be used. None: there is no file."""
         try:
             with open(self.path, "rb") as file:
-                return self._decode(file.readline(100), file.read())
+                state, fresh_time = self._decode(file.readline(100), file.read())
+            self._loaded_date = state.fresh_at, fresh_time
+            return state
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -124,7 +117,8 @@ class CacheFile:
         client_log().warning("event=cache_file_unusable file=%r reason=%r", self.path, reason)
         return CacheFileUnusable(self.path, reason)
 
-    def _decode(self, first_line: bytes, body: bytes) -> State:
+    def _decode(self, first_line: bytes, body: bytes) -> tuple[State, float]:
+        """Also returns the date at which the state was fresh."""
         head = _FIRST_LINE.fullmatch(first_line)
         if head is None:
             raise ValueError("is damaged, or is not the file of a cache")
@@ -142,30 +136,42 @@ class CacheFile:
             raise ValueError(f"has the keys of {prefix!r}, not those of {self._whole_prefix!r}")
         # A clock that was set back cannot tell the age.
         fresh_at = time.monotonic() - age_seconds if age_seconds >= 0 else -math.inf
-        self._loaded_date = fresh_at, fresh_time
-        return State(items, revision, fresh_at)
+        return State(items, revision, fresh_at), fresh_time
 
     def keep(self, former: State, reason: str) -> None:
-        """Leaves the file as it is until the keys change, and keeps a state under another name for good."""
-        self._is_held, self._former = True, former
+        """Keeps a state that the cluster has lost under another name, for good."""
+        self._former, self._lost_revision = (self._name_for(former), former), former.revision
         text = "event=cache_file_kept file=%r reason=%r copy=%r"
-        client_log().warning(text, self.path, reason, self._name_of(former))
+        client_log().warning(text, self.path, reason, self._former[0])
         with self._writing, suppress(OSError):  # the next save tries again, and says why it cannot
             self._write_former()
 
-    def _name_of(self, former: State) -> str:
-        return f"{self.path}.former-{former.revision}"
+    def note_read(self, *, is_all_lost: bool, has_keys: bool) -> None:
+        """Takes the result of reading all keys."""
+        self._is_held = not has_keys and (is_all_lost or self._is_held)
+
+    def _name_for(self, former: State) -> str:
+        """Another worker may have kept this state already. An earlier loss may have had the same revision."""
+        name = first = f"{self.path}.former-{former.revision}"
+        for number in count(2):
+            try:
+                with suppress(ValueError), open(name, "rb") as file:
+                    if self._decode(file.readline(100), file.read())[0].items == former.items:
+                        break
+            except OSError:
+                break
+            name = f"{first}.{number}"
+        return name
 
     def _write_former(self) -> None:
-        """Another worker may have been first, and may have replaced the shared file since."""
-        if self._former is not None and not os.path.exists(name := self._name_of(self._former)):
+        if self._former is not None and not os.path.exists(self._former[0]):
             make_durable_directory(os.path.dirname(self.path), 0o700)
-            with durable_file(name) as file:
-                file.writelines(self._encode(self._former))
+            with durable_file(self._former[0]) as file:
+                file.writelines(self._encode(self._former[1]))
         self._former = None
 
     def note_change(self) -> None:
-        self._is_changed, self._is_held = True, False
+        self._is_changed, self._is_held, self._changed_at = True, False, time.monotonic()
 
     def lags(self, fresh_at: float) -> bool:
         return self._is_changed or fresh_at > self._saved_fresh_at
@@ -219,7 +225,7 @@ class CacheFile:
 
             with durable_file(self.path, before_naming=before_naming) as file:
                 file.writelines((first_line, body))
-        self._own_line = first_line
+        self._own_line, self._lost_revision = first_line, 0
 
     def _check_older(self, state: State) -> None:
         """Raises _FileIsNewer if another program has saved a later state."""
@@ -229,10 +235,18 @@ class CacheFile:
             fields = msgpack.Unpacker(file)
             fields.read_array_header()
             prefix, revision, fresh_time = fields.unpack(), fields.unpack(), fields.unpack()
-            if prefix != self._whole_prefix or fresh_time > time.time():  # then the clock was set back
+            written_time, now = os.fstat(file.fileno()).st_mtime, time.time()
+            if prefix != self._whole_prefix or max(fresh_time, written_time) > now:
+                return  # a clock that was set back tells nothing
+            if revision == self._lost_revision:
                 return
-            lead_seconds = fresh_time - self._date_of(state)
-            if lead_seconds > _SAME_SECONDS or (lead_seconds > -_SAME_SECONDS and revision > state.revision):
+            own_time = self._date_of(state)
+            if state.revision < revision:  # that is the later state only if the cluster has lost the file's
+                is_older = own_time <= written_time + _SAME_SECONDS
+            else:  # a higher revision may be of a history that was lost before the file was written
+                changed_time = now - (time.monotonic() - self._changed_at)
+                is_older = max(own_time, changed_time) < fresh_time - _SAME_SECONDS
+            if is_older:
                 raise _FileIsNewer
 
     def _keep_unusable(self) -> None:

@@ -9,6 +9,7 @@ record is the *anchor*. Only what came after it has to be compared.
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import NamedTuple
 
 from kvstore.client.history.stamps import stamps_call
@@ -17,8 +18,33 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.paging import Pager
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Ask, Steps
-from kvstore.errors import FutureRevision, RequestFailed
+from kvstore.errors import Compacted, FutureRevision, RequestFailed
 from kvstore.recipes.cache_file import State
+
+_mod_revision = attrgetter("mod_revision")
+
+
+def why_lost(former: State, read: State) -> Steps[str]:
+    """Returns how a state that was just read shows that the cluster has lost a former one, or nothing.
+
+    A restore raises the revision of the store, but not those of the keys.
+    """
+    if read.revision < former.revision:
+        return f"the cluster is at revision {read.revision}, and was at {former.revision}"
+    for name, item in read.items.items():
+        if item.mod_revision <= former.revision and item != former.items.get(name):
+            return f"the cluster has an older or another value of {item.key.decode(errors='replace')}"
+    gone = (item for name, item in former.items.items() if name not in read.items)
+    # The newest is the first that an older copy of the disks lacks.
+    newest = max(
+        (item for item in gone if item.mod_revision <= former.revision), key=_mod_revision, default=None
+    )
+    try:
+        if newest is None or newest == (yield kv.get_call(newest.key, "linearizable", former.revision)):
+            return ""  # the cluster's own history has it, so it was merely deleted
+    except Compacted:
+        return "" if read.items else "the cluster has none of these keys"
+    return f"the cluster has never had {newest.key.decode(errors='replace')} as it was"
 
 
 class _Anchor(NamedTuple):
@@ -38,7 +64,7 @@ class Proof:
     def begin(self, state: State) -> None:
         """Takes a state that was read whole."""
         self._anchor, self._deleted_key = None, b""
-        self._newest = max(state.items.values(), key=lambda item: item.mod_revision, default=None)
+        self._newest = max(state.items.values(), key=_mod_revision, default=None)
 
     def note(self, key: bytes, item: KeyValue | None) -> None:
         """Takes a change of the copy."""

@@ -305,7 +305,8 @@ class _Validated(Cache[Face]):
         try:
             model = keys.fitted(partial(self._make, keys))
         except BaseException as error:  # also of a validator, or of another source
-            if is_ctrl_c(error):
+            # The caller of start() is there to take a SystemExit, which may be that of a signal handler.
+            if is_ctrl_c(error) or (isinstance(error, SystemExit) and self._is_starting()):
                 raise
             return describe(error)
         self._valid = _Valid(model, revision, items.copy())
@@ -320,9 +321,11 @@ class _Validated(Cache[Face]):
                 yield from self._search_history(read)
             if self._valid is None and (filed is None or self._try(filed.items, filed.revision)):
                 self.error = error
-                raise InvalidSettings(
-                    f"the keys below {self._prefix.decode(errors='replace')} are invalid: {error}"
-                )
+                if self._is_starting():
+                    path = self._prefix.decode(errors="replace")
+                    raise InvalidSettings(f"the keys below {path} are invalid: {error}")
+                if not read.items:  # no change will be reported
+                    self._culprits = [(self._prefix, read.revision)]
 
     def _search_history(self, read: State) -> Steps[None]:
         log = yield from log_steps(
@@ -346,17 +349,19 @@ class _Validated(Cache[Face]):
 
     def _report(self, changes: Changes) -> Steps[None]:
         changed = [(self._prefix + name, item) for name, item, former in changes if item != former]
-        if self._valid is None:  # the cluster does not answer, and the file is that of another model
+        if self._valid is None and self._is_starting():  # no answer, and the file is that of another model
             self._copy = None
             raise InvalidSettings(
                 f"the cluster does not answer, and the keys in the file are invalid: {self.error}"
             )
         culprits, self._culprits = self._culprits, []
-        if self.error is not None and changed:
+        if self.error is not None and (changed or culprits):
             yield from self._complain(
                 culprits or [(key, item.mod_revision if item else self._revision) for key, item in changed]
             )
-        yield from self._tell(self._valid.model)
+        if (valid := self._valid or self._defaults) is not None:
+            yield from self._tell(valid.model)
+        yield from self._callbacks.tell()
 
     def _tell(self, model: Any) -> Steps[None]:
         if not self._is_listened_to or model is self._told:
@@ -379,7 +384,7 @@ class _Validated(Cache[Face]):
             revision,
             "unknown" if stamp is None else stamp.author,
             self.error,
-            f"the settings of revision {self._valid and self._valid.revision} stay",
+            f"the settings of revision {self._valid.revision} stay" if self._valid else "they have no effect",
         )
 
     def _save(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import math
+import os
 import random
 import time
 from pathlib import Path
@@ -163,7 +164,10 @@ def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer
         cache = face.do(Cache(face.client(other.endpoints), "/app", file=file).start)
         assert cache.get("a") == (b"1" if how.startswith("older") else None)
         face.do(cache.close)
-        assert file.read_bytes() == good and "event=cache_file_kept" in caplog.text
+        assert "event=cache_file_kept" in caplog.text
+        assert (
+            loaded(file).items[b"a"].value == b"1" if how.startswith("older") else file.read_bytes() == good
+        )
         face.do(cache.start)
         client.put("/app/b", "new")
         caught_up(face, cache)
@@ -195,14 +199,45 @@ def test_the_instances_of_a_service_start_from_a_file(cluster, writer, file):
         assert web.choose() == b"10.0.0.7:80"
 
 
-def test_a_state_that_was_fresh_earlier_does_not_replace_a_shared_file(file):
+@pytest.mark.parametrize(
+    ("revision", "fresh_seconds", "has_change", "replaces"),
+    [
+        (9, -6, False, False),  # an idle worker, with a history that was lost since
+        (9, -6, True, True),
+        (8, -5, False, True),
+        (7, -6, False, False),
+        (6, -4, False, False),  # it has checked later, and missed a change since
+        (6, -1, False, True),  # it has checked after the file was written, so the cluster has lost that
+    ],
+)
+def test_an_older_state_does_not_replace_a_shared_file(file, revision, fresh_seconds, has_change, replaces):
     first, second = (CacheFile(file, b"", b"/app/") for _ in range(2))
-    now = time.monotonic()
+    now, date = time.monotonic(), time.time()
     first.save(lambda: State({}, 7, now - 5))
-    for revision, fresh_at, wanted in (9, now - 6, 7), (6, now - 5, 7), (8, now - 5, 8), (3, now - 1, 3):
-        second.save(lambda: State({}, revision, fresh_at))  # noqa: B023
-        assert loaded(file).revision == wanted
-        assert second.lags(fresh_at) == (wanted != revision)
+    os.utime(file, (date - 2, date - 2))
+    before = file.read_bytes()
+    if has_change:
+        second.note_change()
+    second.save(lambda: State({}, revision, now + fresh_seconds))
+    assert (file.read_bytes() != before) == replaces
+
+
+def test_two_lost_states_of_one_revision_are_both_kept_and_each_once(file):
+    for value in b"1", b"2", b"1", b"2":
+        state = State({b"a": KeyValue(b"/app/a", value, 2, 2, 1, 0)}, 2, time.monotonic())
+        CacheFile(file, b"", b"/app/").keep(state, "a test")
+    kept = {path.name: loaded(path).items[b"a"].value for path in file.parent.iterdir()}
+    assert kept == {"app.cache.former-2": b"1", "app.cache.former-2.2": b"2"}
+
+
+def test_a_key_that_an_older_cluster_never_had_is_a_loss(writer, file, caplog):
+    revision = writer.put("/app/b", "2").revision
+    Cache(writer, "/app", file=file).start().close()
+    with FakeCluster(1) as other, Client(other.endpoints) as client:
+        for key in "/app/a", "/other", "/other":
+            client.put(key, "1")
+        Cache(client, "/app", file=file).start().close()
+    assert b"b" in loaded(f"{file}.former-{revision}").items and b"b" not in loaded(file).items
 
 
 def test_a_running_cache_keeps_its_last_state_when_the_store_is_replaced(file, monkeypatch, caplog):

@@ -7,6 +7,7 @@ import asyncio
 import itertools
 import sys
 from contextlib import suppress
+from functools import partial
 
 import pytest
 from pydantic import BaseModel, field_validator
@@ -15,6 +16,8 @@ from kvstore.client import Operation
 from kvstore.client.errors import RevisionWentBack
 from kvstore.client.ops.paging import Pager
 from kvstore.recipes import Cache, Settings
+from kvstore.recipes.background_steps import OffLoop
+from tests.harness.client_world import pass_time
 
 NAMES = b"a", b"b", b"c", b"d"
 SETTLING_SECONDS = 20
@@ -201,7 +204,39 @@ def test_a_store_that_is_filled_again_in_the_same_order_is_noticed_at_once(world
 
 def test_a_start_blames_the_change_that_ended_the_last_valid_state(world, caplog):
     program = world.program()
-    for name, value in ("a", "1"), ("a", "13"), ("b", "2"):
+    for name, value in ("a", "1"), ("a", "no number"), ("b", "2"):
         program.do(program.client.put, f"/it/{name}", value)
     settings = program.do(Settings(program.client, "/it", Model).start)
     assert settings.current == Model(a=1) and "event=settings_invalid key='/it/a'" in caplog.text
+
+
+def test_invalid_keys_after_an_empty_start_are_logged_and_followed(world, caplog):
+    writer, program = world.program(), world.program()
+    writer.do(writer.client.put, "/it/a", "no number")
+    program.cut(4, is_heard=False)
+    settings = program.do(partial(Settings(program.client, "/it", Model).start, may_be_empty=True))
+    world.run(5)
+    assert program.do(settings.catch_up) and settings.current == Model()
+    assert caplog.text.count("event=settings_invalid key='/it/a'") == 1
+    writer.do(writer.client.put, "/it/a", "1")
+    assert program.do(settings.catch_up) and settings.current == Model(a=1)
+
+
+@pytest.mark.parametrize("kind", ["cache", "settings"])
+def test_a_start_that_is_cancelled_while_it_saves_loses_no_call(world, kind, tmp_path, monkeypatch):
+    async def slowly(step):
+        await pass_time(1)
+        return step.function()
+
+    monkeypatch.setattr(OffLoop, "wait", slowly)
+    program, told = world.program(), []
+    program.do(program.client.put, "/it/a", "1")
+    make = Cache if kind == "cache" else partial(Settings, model=Model)
+    copy = make(program.client, "/it", on_change=told.append, file=tmp_path / "file")
+    starting = program.start(copy.start)
+    world.run(1.5)
+    starting.cancel()
+    world.finish(starting)
+    program.do(copy.start)
+    world.run(1)
+    assert len(told) == 1
