@@ -451,10 +451,10 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _accept(self, items: Items, revision: int) -> None:
         """For a subclass: called with each new state, before anybody can wait for its revision."""
 
-    def _save(self) -> None:
+    def _save(self, *, is_newest: bool = True) -> None:
         """Writes the file, unless the cache has nothing that came from the cluster and still holds."""
         if self._file is not None and self._copy is not None and not self._is_outdated:
-            self._file.save(self._state)
+            self._file.save(self._state, is_newest=is_newest)
 
     def _state(self) -> State:
         """The keys are read last, so that another thread can only make them newer than the state says."""
@@ -559,7 +559,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             elif former is not None:
                 del items[name]
             changes.append((name, item, former))
-            self._proof.note(event.key, item)
+            self._proof.note(event.key, item, batch.revision)
         if events:
             self._accept(items, batch.revision)
         file = self._file if events else None

@@ -181,8 +181,11 @@ class CacheFile:
         is_outdated = self._is_changed or fresh_at - self._saved_fresh_at >= REFRESH_SECONDS
         return self._tried_at + SAVE_SECONDS if is_outdated and not self._is_held else math.inf
 
-    def save(self, state: Callable[[], State]) -> None:
-        """Writes the newest state. A failure is logged, because the cache works without its file."""
+    def save(self, state: Callable[[], State], *, is_newest: bool = True) -> None:
+        """Writes the state. A failure is logged, because the cache works without its file.
+
+        Without `is_newest`, the cluster had later changes when the state was fresh, such as invalid settings.
+        """
         with self._writing:  # so that no older state replaces a newer one
             if self._is_held:
                 return
@@ -190,7 +193,7 @@ class CacheFile:
             newest = state()
             try:
                 self._write_former()
-                self._replace(newest)
+                self._replace(newest, is_newest)
             except _FileIsNewer:
                 self._is_changed = True  # the next check of the cluster makes this state the newer one
             except OSError as error:
@@ -212,22 +215,22 @@ class CacheFile:
         body = msgpack.packb((self._whole_prefix, state.revision, self._date_of(state), rows))
         return b"assent-cache %d %s\n" % (FORMAT_VERSION, _checksum(body)), body
 
-    def _replace(self, state: State) -> None:
-        self._check_older(state)  # first without the lock, to spare the disk
+    def _replace(self, state: State, is_newest: bool) -> None:
+        self._check_older(state, is_newest)  # first without the lock, to spare the disk
         make_durable_directory(folder := os.path.dirname(self.path), 0o700)
         first_line, body = self._encode(state)
         with ExitStack() as until_named:
 
             def before_naming(_: int) -> None:
                 until_named.enter_context(_locked(folder))
-                self._check_older(state)
+                self._check_older(state, is_newest)
                 self._keep_unusable()
 
             with durable_file(self.path, before_naming=before_naming) as file:
                 file.writelines((first_line, body))
         self._own_line, self._lost_revision = first_line, 0
 
-    def _check_older(self, state: State) -> None:
+    def _check_older(self, state: State, is_newest: bool) -> None:
         """Raises _FileIsNewer if another program has saved a later state."""
         with suppress(OSError, ValueError, TypeError, msgpack.OutOfData), open(self.path, "rb") as file:
             if self._is_unusable or file.readline(100) == self._own_line:
@@ -242,7 +245,7 @@ class CacheFile:
                 return
             own_time = self._date_of(state)
             if state.revision < revision:  # that is the later state only if the cluster has lost the file's
-                is_older = own_time <= written_time + _SAME_SECONDS
+                is_older = not is_newest or own_time <= written_time + _SAME_SECONDS
             else:  # a higher revision may be of a history that was lost before the file was written
                 changed_time = now - (time.monotonic() - self._changed_at)
                 is_older = max(own_time, changed_time) < fresh_time - _SAME_SECONDS

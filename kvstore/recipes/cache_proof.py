@@ -5,22 +5,27 @@ May know: reads, stamps and the state of a cache.
 A store that was wiped or put back keeps its id, and gives the same revisions to other writes. But it gives
 them at other times. So a record that still has its stamp shows that the history up to it is the same. This
 record is the *anchor*. Only what came after it has to be compared.
+
+Of the deletions between the anchor and the last whole read, only the number is known. So an older copy passes
+if it lacks just such deletions, and has deleted as many other keys since.
 """
 
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.client.history.stamps import stamps_call
 from kvstore.client.history_results import Stamp
 from kvstore.client.ops import kv
 from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import Compacted, FutureRevision, RequestFailed
 from kvstore.recipes.cache_file import State
 
+MAX_DELETED: Final = 64  # keys that a proof asks for; after more deletions it compares everything
 _mod_revision = attrgetter("mod_revision")
 
 
@@ -59,19 +64,24 @@ class Proof:
         self._prefix = prefix
         self._anchor: _Anchor | None = None
         self._newest: KeyValue | None = None  # the next anchor
-        self._deleted_key = b""  # the last one: an equal number of keys would hide that it is back
+        # Which keys were deleted since the anchor, and when. An equal number would hide their return.
+        self._deleted: dict[bytes, int] = {}
+        self._forgotten_revision = 0  # of the last deletion for which `_deleted` had no room
 
     def begin(self, state: State) -> None:
         """Takes a state that was read whole."""
-        self._anchor, self._deleted_key = None, b""
+        self._anchor, self._deleted, self._forgotten_revision = None, {}, 0
         self._newest = max(state.items.values(), key=_mod_revision, default=None)
 
-    def note(self, key: bytes, item: KeyValue | None) -> None:
+    def note(self, key: bytes, item: KeyValue | None, revision: int) -> None:
         """Takes a change of the copy."""
         if item is not None:
-            self._newest, self._deleted_key = item, b""
+            self._newest = item
+            self._deleted.pop(key, None)
+        elif len(self._deleted) < MAX_DELETED:
+            self._deleted[key] = revision
         else:
-            self._deleted_key = key
+            self._forgotten_revision = revision
 
     def find_anchor(self, timeout_seconds: float | None) -> Steps[_Anchor | None]:
         """Returns a newer anchor, if there is one. The caller knows whether the same store has answered."""
@@ -85,7 +95,9 @@ class Proof:
         return None if stamp is None else _Anchor(item.key, stamp)
 
     def take_anchor(self, anchor: _Anchor | None) -> None:
-        self._anchor = anchor or self._anchor
+        if anchor is not None:
+            self._anchor = anchor
+            self._deleted = {key: at for key, at in self._deleted.items() if at > anchor.stamp.revision}
 
     def why_other(self, state: State) -> Steps[str]:
         """Returns how the store shows another history than that of the copy, or nothing.
@@ -98,7 +110,9 @@ class Proof:
             if stamp is not None and stamp.time != anchor.stamp.time:
                 return f"the cluster has made revision {stamp.revision} anew"
             # Without a stamp, the record was lost, or it was overwritten and compacted.
-            shared_revision = 0 if stamp is None else stamp.revision
+            shared_revision = (
+                0 if stamp is None or stamp.revision < self._forgotten_revision else stamp.revision
+            )
         try:
             is_same = yield from self._is_same_after(shared_revision, state)
         except FutureRevision:
@@ -112,7 +126,8 @@ class Proof:
             pager.took(page := (yield call))
             count = page.count if count is None else count
             found.update(page.items)
-        if self._deleted_key and (yield kv.get_call(self._deleted_key, "linearizable", state.revision)):
+        gets = tuple(Operation.get(key, revision=state.revision) for key in self._deleted)
+        if gets and any((yield transaction_call(Tree((), gets))).results):
             return False
         newer = {item for item in state.items.values() if item.mod_revision > shared_revision}
         return count == len(state.items) and found == newer

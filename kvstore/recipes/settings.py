@@ -270,6 +270,14 @@ class _Validated(Cache[Face]):
             raise InvalidSettings(f"these settings have no model yet: {self.error}")
         return valid
 
+    def _begin(self, may_be_empty: bool) -> Steps[None]:
+        try:
+            yield from super()._begin(may_be_empty)
+        except InvalidSettings as error:
+            if not may_be_empty or self._filed is None:  # with it, the cluster has not answered
+                raise
+            yield from self._begin_empty(error)
+
     def _begin_empty(self, outage: AssentError) -> Steps[None]:
         lack = self._try({}, 0)
         self._defaults, self._valid, self._copy = self._valid, None, {}
@@ -313,10 +321,10 @@ class _Validated(Cache[Face]):
         return None
 
     def _guard_file(self, read: State) -> Steps[None]:
-        """A worker that starts after an invalid change is to have the same model as those that run."""
+        """A worker that reads after an invalid change is to have the same model as those that run."""
         filed = self._filed
         yield from super()._guard_file(read)
-        if self._valid is None and (error := self._try(read.items, read.revision)):
+        if error := self._try(read.items, read.revision):
             with suppress(AssentError):
                 yield from self._search_history(read)
             if self._valid is None and (filed is None or self._try(filed.items, filed.revision)):
@@ -350,7 +358,7 @@ class _Validated(Cache[Face]):
     def _report(self, changes: Changes) -> Steps[None]:
         changed = [(self._prefix + name, item) for name, item, former in changes if item != former]
         if self._valid is None and self._is_starting():  # no answer, and the file is that of another model
-            self._copy = None
+            self._copy, self._revision, self._fresh_at = None, 0, float("-inf")
             raise InvalidSettings(
                 f"the cluster does not answer, and the keys in the file are invalid: {self.error}"
             )
@@ -387,9 +395,9 @@ class _Validated(Cache[Face]):
             f"the settings of revision {self._valid.revision} stay" if self._valid else "they have no effect",
         )
 
-    def _save(self) -> None:
+    def _save(self, *, is_newest: bool = True) -> None:
         if self._valid is not None:
-            super()._save()
+            super()._save(is_newest=self.error is None)
 
     def _state(self) -> State:
         state = super()._state()

@@ -5,18 +5,20 @@ Their callbacks read the copy, take time and raise.
 
 import asyncio
 import itertools
+import os
 import sys
 from contextlib import suppress
 from functools import partial
 
 import pytest
-from pydantic import BaseModel, field_validator
+from pydantic import BaseModel, Field, field_validator
 
 from kvstore.client import Operation
 from kvstore.client.errors import RevisionWentBack
 from kvstore.client.ops.paging import Pager
-from kvstore.recipes import Cache, Settings
+from kvstore.recipes import Cache, Settings, cache_proof
 from kvstore.recipes.background_steps import OffLoop
+from kvstore.recipes.settings import InvalidSettings
 from tests.harness.client_world import pass_time
 
 NAMES = b"a", b"b", b"c", b"d"
@@ -166,6 +168,16 @@ def test_a_copy_is_of_one_history_and_tells_each_change_in_order(world, kind, st
             assert each.keys() == store.keys and each.copy.age_seconds() <= 10
 
 
+@pytest.fixture
+def on_loop(monkeypatch):
+    """The world has no threads, so files are written in the event loop."""
+
+    async def wait(step):
+        return step.function()
+
+    monkeypatch.setattr(OffLoop, "wait", wait)
+
+
 def following(world, keys):
     writer, program = world.program(), world.program()
     for number in range(keys):
@@ -240,3 +252,61 @@ def test_a_start_that_is_cancelled_while_it_saves_loses_no_call(world, kind, tmp
     program.do(copy.start)
     world.run(1)
     assert len(told) == 1
+
+
+@pytest.mark.parametrize("most", [1, 64])
+def test_a_history_that_differs_only_in_its_deletions_is_noticed(world, most, monkeypatch):
+    monkeypatch.setattr(cache_proof, "MAX_DELETED", most)
+    writer, program, cache = following(world, 4)
+    disk = world.copy_of_disk()
+    for name in "10":
+        writer.do(writer.client.delete, f"/it/{name}")
+    world.run(1)
+    world.replace_node(disk, hidden_from=[program])
+    writer = world.program()
+    for name in "12":
+        writer.do(writer.client.delete, f"/it/{name}")
+    world.show_node([program])
+    world.run(1)
+    assert program.do(cache.catch_up) and sorted(cache) == [b"0", b"3"]
+
+
+def test_settings_that_read_again_find_the_last_valid_state(world, tmp_path, on_loop):
+    writer, program = world.program(), world.program()
+    writer.do(writer.client.put, "/it/b", "1")
+    first = program.do(Settings(program.client, "/it", Model, file=tmp_path / "file").start)
+    first.close()
+    for name, value in ("b", "2"), ("a", "no number"):
+        writer.do(writer.client.put, f"/it/{name}", value)
+    program.cut(4, is_heard=False)
+    second = program.do(Settings(program.client, "/it", Model, file=tmp_path / "file").start)
+    assert second.current == Model(b=1)
+    world.run(5)
+    assert second.current == Model(b=2)
+
+
+class Stricter(Model):
+    b: int = Field(default=0, le=1)
+
+
+def test_a_stricter_release_neither_puts_a_shared_file_back_nor_starts_empty_unasked(
+    world, tmp_path, on_loop
+):
+    program, file = world.program(), tmp_path / "file"
+    for value in "12":
+        program.do(program.client.put, "/it/b", value)
+    program.do(Settings(program.client, "/it", Model, file=file).start).close()
+    good = file.read_bytes()
+    os.utime(file, (0, 0))
+    program.do(Settings(program.client, "/it", Stricter, file=file).start).close()
+    assert file.read_bytes() == good
+
+    async def start_thrice():
+        settings = Settings(program.client, "/it", Stricter, file=file)
+        for _ in range(2):
+            with pytest.raises(InvalidSettings):
+                await settings.start()
+        return await settings.start(may_be_empty=True)
+
+    program.cut(20, is_heard=False)
+    assert program.do(start_thrice).current == Stricter()
