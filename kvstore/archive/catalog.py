@@ -145,6 +145,7 @@ class Catalog:
             (self.spare if is_spare else self.log_files).append(log_file)
         ends = [base.log_index for base in self.bases] + [log_file.last_index for log_file in log_files]
         self.last_index = max(ends, default=0)
+        self.known_index = max([self.last_index, *(gap.last_index for gap in self.gaps)])  # saved or not
         self.spans = list(self._spans())
         self.has_met_fork = FORKED_NAME in sizes
 

@@ -8,7 +8,7 @@ It compares the files that overlap before it deletes or merges any, because they
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -17,7 +17,7 @@ from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissi
 from kvstore.archive.fork import dispute, why_disputed
 from kvstore.archive.log_file import Content, decode_log_file, encode_log_file
 from kvstore.archive.overlaps import Overlaps, first_difference, hashes_of
-from kvstore.archive.owner import Owner, of_another, read_owner, write_owner
+from kvstore.archive.owner import Owner, of_another, read_owner, read_record, write_owner, write_record
 from kvstore.archive.policy import POLICY_NAME, Policy, read_policy, write_policy
 from kvstore.archive.rotation import merges, surplus
 from kvstore.archive.storage import Storage, no_scratch, not_kept, read_catalog, scratch_file
@@ -98,6 +98,13 @@ class Keeper:
         self.newest_base = max(catalog.bases, default=None)
         self._check_overlaps(catalog)
         return catalog
+
+    def note_replaced(self, replaced: Iterable[tuple[str, int]]) -> None:
+        """Lets the archive's first cluster name its predecessors, as the folder of each later one does."""
+        if (record := read_record(self._storage)) and not record.number:
+            ids = tuple(each for each, _ in replaced if each != record.owner.cluster_id)
+            if ids != record.replaced:
+                write_record(self._storage, record._replace(replaced=ids))
 
     def _check_overlaps(self, catalog: Catalog) -> None:
         """Compares what a restore of the newest moment would, and what is about to be deleted as spare."""

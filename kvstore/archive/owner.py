@@ -3,7 +3,8 @@ nor encrypted files with plain ones.
 
 Format 1 is that of a plain archive. Format 2 adds the id of the key, and keeps archivers of version 0.3 out.
 Format 3 is that of a restored cluster's folder (`lineage.py`). It adds `number` and `replaced`, and its `key`
-may be empty.
+may be empty. If a restored cluster begins an archive, formats 1 and 2 have `replaced`, too. No restore needs
+that field, and versions before 0.7 pass over it.
 
 The id alone does not tell. Nodes that lose all their disks found a cluster with the same id again.
 """
@@ -71,10 +72,10 @@ def read_record(storage: Storage) -> Record | None:
             raise LaterArchive(f"{storage.address} {LATER_VERSION}")
         case {"format": 1, "cluster_id": str(cluster_id), "origin": int(origin)}:
             check_key(storage.address, "", storage.key_id)
-            return Record(Owner(cluster_id, origin))
+            return Record(Owner(cluster_id, origin), 0, _replaced_in(fields))
         case {"format": 2, "cluster_id": str(cluster_id), "origin": int(origin), "key": str(key_id)}:
             check_key(storage.address, key_id, storage.key_id)
-            return Record(Owner(cluster_id, origin))
+            return Record(Owner(cluster_id, origin), 0, _replaced_in(fields))
         case {
             "format": 3,
             "cluster_id": str(cluster_id),
@@ -88,6 +89,11 @@ def read_record(storage: Storage) -> Record | None:
     raise WrongArchive(f"{storage.address}/{OWNER_NAME} is damaged, or another program's. {NEW_ARCHIVE}")
 
 
+def _replaced_in(fields: dict[str, object]) -> tuple[str, ...]:
+    replaced = fields.get("replaced")
+    return tuple(each for each in replaced if isinstance(each, str)) if isinstance(replaced, list) else ()
+
+
 def write_owner(storage: Storage, owner: Owner) -> None:
     write_record(storage, Record(owner))
 
@@ -96,6 +102,8 @@ def write_record(storage: Storage, record: Record) -> None:
     about: dict[str, object] = {"format": 2, "key": storage.key_id} if storage.key_id else {"format": 1}
     if record.number:
         about = {"format": 3, "key": storage.key_id, "number": record.number, "replaced": record.replaced}
+    elif record.replaced:
+        about["replaced"] = record.replaced
     data = json.dumps(about | record.owner._asdict()).encode() + b"\n"
     storage.write(OWNER_NAME, data)
     try:

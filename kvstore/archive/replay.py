@@ -93,8 +93,7 @@ class Replay:
     def newest(self) -> tuple[Rebuilt, str]:
         """Returns the last moment that can be restored, and why the archive's later ones cannot."""
         rebuilt = self._run(self.catalog.bases, Stop())
-        last_index = max([self.catalog.last_index, *(gap.last_index for gap in self.catalog.gaps)])
-        return rebuilt, self._why_short(rebuilt, last_index)
+        return rebuilt, self._why_short(rebuilt, self.catalog.known_index)
 
     def settled_at(self, revision: int) -> Rebuilt:
         """Returns the store at `revision`, with the users, quotas and other settings that it had last.

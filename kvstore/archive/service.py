@@ -190,8 +190,8 @@ def keep_up(
         if archiver.saved_index < index:
             archiver.catch_up()
 
-    owner = archiver.owner
-    assert owner is not None, "no node has been asked yet"
+    owner, status = archiver.owner, archiver.status
+    assert owner is not None and status is not None, "no node has been asked yet"
     saved_index = archiver.saved_index  # before the listing, which must therefore have it
     catalog = keeper.catalog(owner)
     archiver.listed_index, archiver.has_met_fork = catalog.last_index, catalog.has_met_fork
@@ -207,6 +207,8 @@ def keep_up(
     with suppress(ArchiveUnavailable):
         catalog = keeper.prune(catalog)
     try:
+        if status.replaced:
+            keeper.note_replaced(status.replaced)
         if keeper.is_base_due(catalog, archiver.needed_index, archiver.doubted_index):
             base = keeper.take_base(owner, catalog.last_index, await_log or save_log)
             archiver.based_index = base.log_index

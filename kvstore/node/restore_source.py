@@ -63,8 +63,8 @@ def noted_successors(address: str, key_file: Path | None) -> dict[str, str]:
 
     try:
         root = with_key(Bucket(address, is_patient=False), located(address, key_file)[1])
-        newest = read_newest(root)
-        return dict.fromkeys(Part(root, newest, lambda _: None).replaced, newest) if newest else {}
+        newest = Part(root, read_newest(root) or "", lambda _: None)
+        return dict.fromkeys(newest.replaced, newest.cluster_id)
     except READ_ERRORS:
         return {}
 
@@ -106,9 +106,8 @@ def _of_lineage(lineage: Lineage, tries_files: bool) -> Source:
 
 def _reach(catalog: Catalog) -> Point:
     """The time in the name of a base is that of the archiver's clock, so only log files tell one."""
-    index = max([catalog.last_index, *(gap.last_index for gap in catalog.gaps)])
     time_ms = catalog.log_files[-1].mark.time_ms if catalog.log_files else 0
-    return Point(index, catalog.spans[-1].end.revision, time_ms)
+    return Point(catalog.known_index, catalog.spans[-1].end.revision, time_ms)
 
 
 def _why_denied(part: Part) -> str:

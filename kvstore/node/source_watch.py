@@ -84,6 +84,7 @@ class Known(NamedTuple):
     base_ms: int = 0  # each of those has a base backup that is at least this new
     source_end: int = 0  # the position of the last of `replaced` that it was restored from; 0: not known
     is_descent_lost: bool = False  # it was restored by hand from a backup too old to note `replaced`
+    has_ended_archives: bool = False  # an operator has ended its archives, and no archiver has come since
 
     @classmethod
     def of(cls, cluster_id: int, store: StoreMachine, members: Configuration) -> Known:
@@ -93,7 +94,8 @@ class Known(NamedTuple):
         archives, base_ms = tuple(sorted(own)), min(own.values(), default=0)
         end = max((note_of(address).source_end for address in members.addresses.values()), default=0)
         is_lost = bool(store.numbering.id_offset) and not replaced
-        return cls(f"{cluster_id:016x}", replaced, archives, base_ms, end, is_lost)
+        has_ended = bool(history.archives.forgotten_ms) and not history.archives.by_name
+        return cls(f"{cluster_id:016x}", replaced, archives, base_ms, end, is_lost, has_ended)
 
 
 def fault_of(source: Source, known: Known) -> str:
@@ -112,7 +114,8 @@ def fault_of(source: Source, known: Known) -> str:
     if successor := source.successor_of(known.cluster_id):
         return (
             f"has gone on with the cluster {successor}, which was restored in the place of this one. If that "
-            f"is a trial copy, delete its folder {successor} and the file newest there. If programs have "
+            f"is a trial copy, delete its folder {successor} and the file newest there. Without such a "
+            "folder, the whole archive is the copy's, so let the setting name another. If programs have "
             "used it, stop this cluster, or go on with `assent cluster recover`, which raises the revision"
         )
     writers = [each.cluster_id for each in source.clusters]
@@ -129,6 +132,16 @@ def fault_of(source: Source, known: Known) -> str:
     is_newest = source.newest is not None and source.newest.cluster_id == known.cluster_id
     if is_newest and source.base_ms and source.base_ms + STALE_MS < known.base_ms:
         return f"lacks the newest base backup, so it is an old copy: {archived}"
+    if source.newest and known.has_ended_archives:
+        return (
+            "gets no more changes since `assent snapshot forget`, so a restore would bring back an old "
+            "state. Start an archiver for it, or take the setting out"
+        )
+    if source.end and source.reach and source.end.position < source.reach.log_index:
+        return (
+            f"lacks the changes that follow log index {source.end.position}, so a restore would fail. Let "
+            "its archiver run, which then saves a new base backup"
+        )
     return ""
 
 

@@ -2,7 +2,7 @@
 
 Both clusters may have writes that the other lacks, so the node changes nothing and asks for no place. It
 tells the others of its data, so that they found nothing. What only the archive says ends with the
-successor's folder. A mark on the data (`successor_mark.py`) never ends.
+successor's files. A mark on the data (`successor_mark.py`) never ends.
 """
 
 from __future__ import annotations
@@ -110,5 +110,7 @@ def _reason(settings: NodeSettings, replaced: Replaced) -> str:
         reason += (
             f". If {successor} is only a trial copy that your programs have never used, stop its archiver, "
             f"and delete the folder {source}/{successor} and the file {source}/newest. This node then goes on"
+            f". If there is no such folder, the whole archive is the copy's: delete all files in {source}, "
+            "or let --restore-from name this cluster's own archive, and restart this node"
         )
     return reason

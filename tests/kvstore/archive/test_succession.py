@@ -21,8 +21,11 @@ from kvstore.backup.encryption import EncryptionKey, WrongKey
 from kvstore.key_files import write_encryption_key
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
+from kvstore.node.source_watch import Known, fault_of
+from kvstore.protocol.archives import BASE
 from kvstore.protocol.users import user_body
 from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
+from raft import Configuration
 from tests.harness.bodies import confirm_users_body
 from tests.kvstore.archive.successors import Cluster, founded
 from tests.kvstore.archive.world import HOUR, records
@@ -86,6 +89,54 @@ def test_each_loss_restores_the_newest_cluster_whatever_the_clocks_say(site, sec
         assert read_record(site.root.below(cluster.cluster_id)).replaced[-1] == lost.cluster_id
         site.restores(cluster)
     assert Lineage(site.root).verify() == []
+
+
+def fault_in(path, cluster):
+    known = Known.of(int(cluster.cluster_id, 16), cluster.machine, Configuration())
+    return fault_of(read_source(str(path), None), known)
+
+
+def test_a_new_archive_names_the_clusters_that_its_first_one_replaces(site):
+    first = site.first()
+    second = site.after(first)
+    (path := site.directory / "new").mkdir()
+    second.root = Directory(path)
+    second.join().live()
+    file = path / "archive.json"
+    fields = json.loads(file.read_text())
+    assert fields.pop("replaced") == [first.cluster_id] and fields["format"] == 1
+    for forget in (lambda: None, file.unlink, lambda: file.write_text(json.dumps(fields))):
+        forget()
+        second.live()
+        assert read_source(str(path), None).successor_of(first.cluster_id) == second.cluster_id
+    assert not fault_in(path, second) and Lineage(second.root).verify() == []
+    assert values(site.after(second, path).machine) == values(second.machine)
+
+
+def test_a_source_is_named_while_changes_behind_its_newest_base_are_missing(site):
+    cluster = site.first()
+    for _ in range(3):
+        cluster.work()
+        cluster.archiver.catch_up()
+    assert not fault_in(site.path, cluster)
+    (site.path / cluster.catalog.log_files[-2].name).unlink()
+    site.refuses("is missing")
+    assert "a restore would fail" in fault_in(site.path, cluster)
+    assert not fault_in(site.path, cluster.live())
+    site.restores(cluster)
+
+
+def test_a_forgotten_archive_is_named_until_an_archiver_is_expected_again(site):
+    cluster = site.first()
+    archives = cluster.machine.history.archives
+    assert not fault_in(site.path, cluster)
+    archives.note(1, cluster.now_ms, "/archive", BASE, 0, 1000)
+    archives.forget(1, cluster.now_ms, "/archive")
+    assert "snapshot forget" in fault_in(site.path, cluster)
+    archives.note(1, cluster.now_ms, "/archive", BASE, 0, 1000)
+    assert not fault_in(site.path, cluster)
+    archives.await_new()
+    assert not fault_in(site.path, cluster)
 
 
 def test_an_empty_source_founds_an_empty_cluster_only_if_that_is_allowed(site):

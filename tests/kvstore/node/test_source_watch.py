@@ -56,6 +56,9 @@ def archive(*clusters, base_ms=2 * STALE_MS, why=""):
         (archive(OLD), ARCHIVED, "ends before"),
         (archive(OWN, OLD), NEW, "gone on"),
         (archive(OWN, base_ms=1), ARCHIVED, "old copy"),
+        (archive(OWN), NEW, ""),
+        (archive(OWN), NEW._replace(has_ended_archives=True), "snapshot forget"),
+        (Source("archive", NO_BASE_YET, (OWN,)), NEW._replace(has_ended_archives=True), ""),
         (archive(OWN, why="newest is damaged"), ARCHIVED, "damaged"),
     ],
 )
