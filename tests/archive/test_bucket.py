@@ -60,10 +60,12 @@ def test_a_scratch_file_is_stored_whole_where_all_who_open_it_share_its_offset(s
     assert objects == {"assent/name": b"content"}
 
 
-def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch):
+@pytest.mark.parametrize("has_folder", [True, False])
+def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch, has_folder):
     old, new, may_list = f"{7:016x}", f"{8:016x}", threading.Event()
-    serve(objects={"assent/newest": new.encode()})
-    write_record(Bucket(ADDRESS).below(new), Record(Owner(new, 1), 1, (old,)))
+    serve(objects={"assent/newest": new.encode()} if has_folder else {})
+    storage = Bucket(ADDRESS).below(new) if has_folder else Bucket(ADDRESS)
+    write_record(storage, Record(Owner(new, 1), int(has_folder), (old,)))
     monkeypatch.setattr(restore_source, "read_source", lambda *_: may_list.wait(60) and Source("unreadable"))
     watch = SuccessorWatch(SimpleNamespace(restore_from=ADDRESS, encryption_key=None))
     try:
