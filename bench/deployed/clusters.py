@@ -71,6 +71,11 @@ class Cluster:
         except (psutil.Error, OSError) as error:
             raise Failed(f"a server has ended: {error}") from None
 
+    def memory_mib(self) -> int:
+        """Returns the memory of all servers, with shared pages counted once (PSS)."""
+        memory = [each.memory_full_info() for each in self.processes()]
+        return round(int(sum(getattr(each, "pss", each.uss) for each in memory)) / 2**20)
+
     def ends_of_logs(self) -> str:
         logs = sorted(self.directory.glob("n*.log"))
         return "\n".join(f"{log.name}: {line}" for log in logs for line in log.read_text().splitlines()[-5:])

@@ -11,16 +11,18 @@ import os
 import resource
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, TypeVar
 
 from kvstore.client import AssentError, AsyncClient, Compare, Operation
 
 PATIENCE_SECONDS = 90.0
-IDLE_TTL_SECONDS = 30
+FLEET_TTL_SECONDS = 10
+ATTEMPT_SECONDS = 5.0  # of a fleet's program to register
 KEYS_IN_FILL = 64  # of one transaction
+Result = TypeVar("Result")
 
 
 class WrongAnswer(Exception):
@@ -33,18 +35,18 @@ class Load:
         self.value = os.urandom(job.value_bytes)
         self.keys = [f"{job.prefix}default/object-{number:06}" for number in range(job.keys)]
         self.revisions: list[int] = []  # of each key
-        self.clients = [self._connect(number) for number in range(job.connections)]
+        self.clients = [self.connect(number) for number in range(job.connections)]
         self.took_ms: list[float] = []
         self.errors: list[str] = []
         self.stopping = asyncio.Event()
 
-    def _connect(self, number: int) -> AsyncClient:
+    def connect(self, number: int, seconds: float = PATIENCE_SECONDS) -> AsyncClient:
         """With `near`, the clients take turns among these nodes for their reads."""
         near, options = self.job.near, dict[str, Any]()
         if near:
             near, options = [near[number % len(near)]], {"reads": "near"}
         endpoints = [*near, *self.job.endpoints]
-        return AsyncClient(endpoints, keys=self.job.key_file, timeout_seconds=PATIENCE_SECONDS, **options)
+        return AsyncClient(endpoints, keys=self.job.key_file, timeout_seconds=seconds, **options)
 
     async def fill(self) -> None:
         for first in range(0, len(self.keys), KEYS_IN_FILL):
@@ -87,12 +89,6 @@ class Load:
 
         return lock_and_unlock
 
-    async def idle(self, caller: int) -> None:
-        client, key = self.clients[caller], f"{self.job.prefix}idle-{caller}"
-        async with client.lease(IDLE_TTL_SECONDS), client.watch(key):
-            self.took_ms.append(0.0)
-            await self.stopping.wait()
-
     async def call(self, caller: int) -> None:
         operate, number = self._operation(caller), caller
         while not self.stopping.is_set():
@@ -122,13 +118,106 @@ class Load:
         self.stopping.set()
 
 
+async def insist(attempt: Callable[[], Awaitable[Result]]) -> Result:
+    while True:
+        try:
+            return await attempt()
+        except AssentError:
+            await asyncio.sleep(1)
+
+
+class Fleet:
+    """A program for each caller. The load's one client changes their settings, and watches their keys."""
+
+    def __init__(self, load: Load) -> None:
+        self.load, self.size, self.client = load, load.job.callers, load.clients[0]
+        self.settings, self.members = (f"{load.job.prefix}{name}/" for name in ("settings", "default"))
+        self.marker = f"{self.members}marker"
+        names = "joined", "changes", "events", "failed", "deleted", "term", "audited"
+        self.counts = dict.fromkeys(names, 0)
+        self.tasks: list[asyncio.Task[None]] = []
+
+    def start(self, work: Coroutine[None, None, None]) -> None:
+        self.tasks.append(asyncio.create_task(work))
+
+    async def live(self, number: int) -> None:
+        client = self.load.connect(number, ATTEMPT_SECONDS)
+
+        async def enrol() -> asyncio.Event:
+            lease = await client.lease(FLEET_TTL_SECONDS)
+            await client.put(f"{self.members}{number}", "here", lease=lease)
+            return lease.lost
+
+        lost = await insist(enrol)
+        self.start(self.follow(client))
+        while await lost.wait():
+            lost = await insist(enrol)
+
+    async def follow(self, client: AsyncClient) -> None:
+        watch, seen = await insist(lambda: client.watch(self.settings, prefix=True)), 0
+        self.counts["joined"] += 1
+        async for batch in watch:
+            for event in batch.events:
+                self.counts["events"] += event.mod_revision > seen
+                seen = max(seen, event.mod_revision)
+
+    async def count_deleted(self) -> None:
+        async for batch in await self.client.watch(self.members, prefix=True, puts=False, start_revision=1):
+            for event in batch.events:
+                if event.key == self.marker.encode():
+                    self.counts["audited"] = event.mod_revision
+                else:
+                    self.counts["deleted"] += 1
+
+    async def reach(self, count: str, wanted: int) -> None:
+        while self.counts[count] < wanted:
+            await asyncio.sleep(0.002)
+
+    async def audit(self) -> None:
+        await self.client.put(self.marker, "")
+        await self.reach("audited", (await self.client.delete(self.marker)).revision)
+        self.counts["term"] = (await self.client.status()).term
+
+    async def carry_out(self, order: str, changes: int, seconds: int) -> None:
+        begun = time.monotonic()
+        if order == "join":
+            for number in range(self.size):
+                self.start(self.live(number))
+            await self.reach("joined", self.size)
+        elif order == "change":
+            for number in range(changes):
+                await asyncio.sleep(begun + seconds * number / changes - time.monotonic())
+                try:
+                    await self.client.put(f"{self.settings}{number}", self.load.value)
+                    self.counts["changes"] += 1
+                except AssentError:
+                    self.counts["failed"] += 1
+            await self.reach("events", self.counts["changes"] * self.size)
+        else:
+            await (insist(self.audit) if order == "audit" else asyncio.sleep(seconds))
+
+    async def obey(self) -> None:
+        self.start(self.count_deleted())
+        print("{}", flush=True)
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            order, is_late = json.loads(line), False
+            try:
+                async with asyncio.timeout(order.pop("deadline")):
+                    await self.carry_out(**order)
+            except TimeoutError:
+                is_late = True
+            print(json.dumps(self.counts | {"late": is_late}), flush=True)
+
+
 async def main(job: str) -> None:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(most_files, 1 << 16), most_files))  # for 1000 clients
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(most_files, 1 << 16), most_files))  # for many clients
     load = Load(SimpleNamespace(**json.loads(job)))
     await load.fill()
-    caller = load.idle if load.job.work == "idle" else load.call
-    await asyncio.gather(load.report(), *map(caller, range(load.job.callers)))
+    if load.job.work == "fleet":
+        await Fleet(load).obey()
+        os._exit(0)  # the cluster ends next, and an overloaded one would keep each client waiting
+    await asyncio.gather(load.report(), *map(load.call, range(load.job.callers)))
     await asyncio.gather(*(client.close() for client in load.clients))
 
 

@@ -1,7 +1,8 @@
 """Makes the figures of three runs those that the pages show: `python -m bench.deployed.publish FILE…`.
 
 The speed of a machine changes from minute to minute, so the runs must be ten minutes apart. A page marks each
-table with two comments. A part that the runs did not measure keeps its figures.
+table with two comments. A part that the runs did not measure keeps its figures. A fleet's
+rounds take minutes each, so one file of `python -m bench.deployed.fleet` is enough.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from typing import Final
 
 from bench.deployed.programs import ROOT
 from bench.deployed.results import PUBLISHED, Part, read_parts, write_parts
-from bench.deployed.rows import ROWS
-from bench.deployed.tables import headline, table
+from bench.deployed.rows import FLEET_ROWS, ROWS
+from bench.deployed.tables import fleet_headline, headline, table
 
 PAGES: Final = (ROOT / "README.md", ROOT / "bench" / "README.md", ROOT / "docs" / "performance.md")
 MARKED: Final = re.compile(r"(<!-- figures: (\w+) -->\n).*?(<!-- end of figures -->)", re.DOTALL)
@@ -32,6 +33,10 @@ def with_figures(page: str, parts: dict[str, Part]) -> str:
         opening, name, closing = found.groups()
         if name == "headline":
             text = headline(parts)
+        elif name.removesuffix("_headline") not in parts:
+            return f"{opening}{closing}"
+        elif name == "fleet_headline":
+            text = fleet_headline(parts["fleet"])
         else:
             about = parts[name].circumstances
             said = "Measured in the same runs as the table above." if about == last_about else about
@@ -44,6 +49,8 @@ def with_figures(page: str, parts: dict[str, Part]) -> str:
 def merged(runs: list[Part]) -> Part:
     """Returns one part with the rounds of all runs."""
     first = runs[0]
+    if len(runs) == 1:
+        return first
     rows = [
         replace(
             same[0],
@@ -68,21 +75,29 @@ def objections(parts: dict[str, Part]) -> list[str]:
     for name, part in parts.items():
         found += part.left_out
         found += [f"{row.name}: {failure}" for row in part.rows for failure in row.failures]
-        if [row.name for row in part.rows] != [row.name for row in ROWS if row.part == name]:
+        # The part `sizes` has the fleets that its run was asked for.
+        wanted = [row.name for row in (*ROWS, *FLEET_ROWS) if row.part == name]
+        if name != "sizes" and [row.name for row in part.rows] != wanted:
             found.append(f"the part `{name}` lacks rows")
         pauses = [later - earlier for earlier, later in pairwise(part.began_at)]
-        if len(part.began_at) < MIN_RUNS or min(pauses) < MIN_APART_SECONDS:
+        if name in ("fleet", "sizes") and not pauses:
+            if name == "fleet" and any(len(row.ratios) < MIN_RUNS for row in part.rows):
+                found.append(f"each phase of a fleet takes {MIN_RUNS} rounds beside etcd")
+        elif len(part.began_at) < MIN_RUNS or min(pauses) < MIN_APART_SECONDS:
             found.append(f"it takes {MIN_RUNS} runs that begin at least ten minutes apart")
     return list(dict.fromkeys(found))
 
 
 def main(files: list[Path]) -> str | None:
     if not files or not all(file.is_file() for file in files):
-        return "name the files that `python -m bench.deployed --output FILE` has written"
-    runs = [read_parts(file) for file in files]
-    if len({tuple(row.name for part in run.values() for row in part.rows) for run in runs}) > 1:
-        return "these runs have different rows: give each the same --rows"
-    parts = {name: merged([run[name] for run in runs]) for name in runs[0]}
+        return "name the files that `python -m bench.deployed` or its `.fleet` has written with --output"
+    runs: dict[str, list[Part]] = {}
+    for file in files:
+        for name, part in read_parts(file).items():
+            runs.setdefault(name, []).append(part)
+    if any(len({tuple(row.name for row in run.rows) for run in same}) > 1 for same in runs.values()):
+        return "these runs have different rows: give each the same --rows, or the same sizes"
+    parts = {name: merged(same) for name, same in runs.items()}
     if found := objections(parts):
         return f"these runs cannot be published: {'; '.join(found)}"
     parts = (read_parts(PUBLISHED) if PUBLISHED.exists() else {}) | parts

@@ -11,9 +11,9 @@ Protocol: TypeAlias = Literal["etcd", "own"]
 
 @dataclass(slots=True, frozen=True)
 class Load:
-    """What a load program does. Each caller has one request in flight, or if idle, a watch and a lease."""
+    """What a load program does. Each caller has one request in flight, or is a program of a fleet."""
 
-    work: Literal["put", "get", "update", "list", "lock", "lease", "idle"]
+    work: Literal["put", "get", "update", "list", "lock", "lease", "idle", "fleet"]
     callers: int = 64
     keys: int = 512  # written before the load begins; at least one for each caller that writes
     value_bytes: int = 256
@@ -62,7 +62,6 @@ LOCK: Final = Load("lock", keys=0)
 LEASE: Final = Load("lease")
 QUIET: Final = replace(SINGLE_PUT, connections=1)
 NO_CLIENT: Final = Load("idle", callers=0, keys=0, connections=0)
-IDLE_CLIENTS: Final = Load("idle", callers=1000, keys=0, connections=1000)
 WARM_UP: Final = Load("put", keys=64)
 
 # The goals through the etcd proxy and through Assent's own protocol, as multiples of etcd's rate.
@@ -102,21 +101,17 @@ _BESIDE_LEARNERS: Final = (
     ("list of 500, 4 callers", LIST),
 )
 LEARNERS: Final = 2
+FLEETS: Final[dict[Protocol, int]] = {"etcd": 1000, "own": 300}  # Assent's clients share one Python process
+PHASE_SECONDS: Final = 10
+CHANGES_A_SECOND: Final = 20
 
 
 def _idle() -> list[Row]:
-    rows = []
-    kinds: tuple[tuple[str, Protocol, Load], ...] = (
-        ("no client", "etcd", NO_CLIENT),
-        ("1000 clients of etcd", "etcd", IDLE_CLIENTS),
-        ("1000 of Assent's own clients", "own", IDLE_CLIENTS),
-    )
-    for name, protocol, load in kinds:
-        ours, etcd = Trial("assent", protocol, load), Trial("etcd", "etcd", load)
-        rows.append(Row("idle", f"{name}: % of a core", ours, etcd, "cpu_us", None if load.callers else 1.0))
-        if protocol == "etcd":  # the other clients find what these have left
-            rows.append(Row("idle", f"{name}: MiB", ours, etcd, "memory_mib", None if load.callers else 1.7))
-    return rows
+    ours, etcd = Trial("assent", "etcd", NO_CLIENT), Trial("etcd", "etcd", NO_CLIENT)
+    return [
+        Row("idle", "no client: % of a core", ours, etcd, "cpu_us", 1.0),
+        Row("idle", "no client: MiB", ours, etcd, "memory_mib", 1.7),
+    ]
 
 
 def _speed() -> list[Row]:
@@ -162,6 +157,27 @@ def _learners() -> list[Row]:
 
 
 ROWS: Final = (*_idle(), *_speed(), *_neighbours(), *_growth(), *_learners())
+
+
+def fleet_rows(protocol: Protocol, size: int, seconds: int = PHASE_SECONDS) -> list[Row]:
+    """Returns a row for each phase. The goals are multiples of etcd's processor time, for the usual sizes."""
+    load = Load("fleet", callers=size, keys=0, connections=1)
+    ours, etcd = Trial("assent", protocol, load), Trial("etcd", "etcd", load)
+    goals = {
+        "all start at once": 1.3,
+        f"{seconds} s at rest": 1.3 if protocol == "etcd" else 1.5,
+        "one change reaches all": None,
+        f"{seconds * CHANGES_A_SECOND} changes, {CHANGES_A_SECOND} a second": 0.5,
+    }
+    clients = "clients of etcd" if protocol == "etcd" else "own clients"
+    is_usual = (size, seconds) == (FLEETS[protocol], PHASE_SECONDS)
+    return [
+        Row("fleet", f"{size} {clients}: {phase}", ours, etcd, "cpu_us", goal if is_usual else None)
+        for phase, goal in goals.items()
+    ]
+
+
+FLEET_ROWS: Final = tuple(row for protocol, size in FLEETS.items() for row in fleet_rows(protocol, size))
 
 
 def chosen_rows(words: list[str]) -> list[Row]:

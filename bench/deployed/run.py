@@ -14,7 +14,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from pathlib import Path
@@ -23,7 +23,7 @@ from bench.deployed import programs
 from bench.deployed.clusters import VOTERS, Assent, Cluster, Etcd, Failed, make_certificates
 from bench.deployed.hosts import Host, NoNamespaces, isolated_hosts, loopback_hosts
 from bench.deployed.results import LAST_RUN, Measured, Part, write_parts
-from bench.deployed.rows import LEARNERS, WARM_UP, Row, Side, Trial, beside_other, chosen_rows
+from bench.deployed.rows import LEARNERS, ROWS, WARM_UP, Row, Side, Trial, beside_other, chosen_rows
 from bench.deployed.tables import TITLES, table
 from bench.deployed.trials import Figures, Runner
 from bench.harness import data_directory, end_orderly, keep_bytecode, say
@@ -80,7 +80,7 @@ def _site(chosen: argparse.Namespace, rows: Sequence[Row]) -> Iterator[Site]:
 
 
 @contextlib.contextmanager
-def _cluster(site: Site, side: Side) -> Iterator[Cluster]:
+def started(site: Site, side: Side) -> Iterator[Cluster]:
     kind = Etcd if side == "etcd" else Assent
     certificates = site.directory if site.go_load else None
     first = 0 if side == "assent" else _SERVERS
@@ -103,7 +103,7 @@ def _one_turn(site: Site, trials: dict[Trial, str], seconds: float) -> Iterator[
     loads = [(trial.load, trial.heavy) for trial in trials]
     with contextlib.ExitStack() as stack:
         sides = dict.fromkeys(trial.side for trial in trials)
-        clusters = {side: stack.enter_context(_cluster(site, side)) for side in sides}
+        clusters = {side: stack.enter_context(started(site, side)) for side in sides}
         for trial in sorted(trials, key=lambda each: (loads.index((each.load, each.heavy)), each.protocol)):
             figures = Runner(clusters[trial.side], site.go_load, seconds).run(trial)
             shown = f"{figures.rate:7.0f}/s, p50 {figures.p50_ms:7.1f} ms, {figures.cpu_us:7.0f} µs"
@@ -118,7 +118,8 @@ def _kind_of_cluster(trial: Trial) -> tuple[bool, int]:
     return trial.load.work != "idle", trial.learners
 
 
-def _measure(site: Site, rows: Sequence[Row], rounds: int, seconds: float) -> dict[Trial, list[Figures]]:
+def _measure(site: Site, rows: Sequence[Row], chosen: argparse.Namespace) -> list[Measured]:
+    rounds, seconds = chosen.rounds, chosen.seconds
     names: dict[Trial, str] = {}  # a trial runs once, however many rows have it
     for row in rows:
         if row.base.side == row.ours.side:
@@ -133,7 +134,10 @@ def _measure(site: Site, rows: Sequence[Row], rounds: int, seconds: float) -> di
             turn = {each: names[each] for each in trials if _kind_of_cluster(each) == (is_loaded, learners)}
             for trial, figures in _one_turn(site, turn, seconds):
                 results.setdefault(trial, []).append(figures)
-    return results
+    return [
+        Measured(row.part, row.name, row.figure, row.goal, results[row.ours], results.get(row.base, []))
+        for row in rows
+    ]
 
 
 def _commit(program: Path) -> str:
@@ -151,78 +155,79 @@ def _program(text: str) -> Path:
     return Path(text).absolute()
 
 
-def _arguments(arguments: Sequence[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m bench.deployed", description=__doc__)
+def shared_options(command: str, description: str | None, output: Path) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog=command, description=description)
     add = parser.add_argument
     add("--rounds", type=int, default=3, help="the medians count (default 3)")
-    add(
-        "--seconds",
-        type=float,
-        default=1.5,
-        help="of each trial; twice that beside a heavy user (default 1.5)",
-    )
-    parts = ", ".join(TITLES)
-    add(
-        "--rows",
-        nargs="+",
-        default=[],
-        metavar="WORD",
-        help=f"only rows with a word in their name or part: {parts}",
-    )
     here = str(Path(sys.executable).with_name("assent"))
     add("--assent", type=_program, default=here, metavar="PROGRAM", help="measure another .venv/bin/assent")
-    add(
-        "--beside",
-        type=_program,
-        metavar="PROGRAM",
-        help="compare with another .venv/bin/assent, not with etcd",
-    )
+    add("--beside", type=_program, metavar="PROGRAM", help="compare with another .venv/bin/assent, not etcd")
     add("--etcd", type=_program, metavar="PROGRAM", help="default: $ETCD, or that of `make newest-etcd`")
     add("--directory", type=Path, help="where the nodes' data go while it runs (default: temporary)")
-    add("--output", type=Path, default=LAST_RUN, help="default: bench/results/last-run.json")
+    add("--output", type=Path, default=output, help=f"default: bench/results/{output.name}")
+    return parser
+
+
+def checked(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> argparse.Namespace:
     chosen = parser.parse_args(arguments)
-    if chosen.rounds < 1 or not 0 < chosen.seconds < 3600:
-        parser.error("--rounds must be at least 1, and --seconds between 0 and 3600")
-    if unknown := [word for word in chosen.rows if not chosen_rows([word])]:
-        parser.error(f"no row has {unknown[0]!r} in its name: see bench/README.md")
+    if chosen.rounds < 1:
+        parser.error("--rounds must be at least 1")
     if chosen.directory and not chosen.directory.is_dir():
         parser.error(f"{chosen.directory} is not a directory")
     return chosen
 
 
-def _run(chosen: argparse.Namespace) -> dict[str, Part]:
-    rows = [beside_other(row) if chosen.beside else row for row in chosen_rows(chosen.rows)]
+def _arguments(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = shared_options("python -m bench.deployed", __doc__, LAST_RUN)
+    add = parser.add_argument
+    add("--seconds", type=float, default=1.5, help="of a trial; twice that beside a heavy user (default 1.5)")
+    parts = ", ".join(dict.fromkeys(row.part for row in ROWS))
+    only = f"only rows with a word in their name or part: {parts}"
+    add("--rows", nargs="+", default=[], metavar="WORD", help=only)
+    chosen = checked(parser, arguments)
+    if not 0 < chosen.seconds < 3600:
+        parser.error("--seconds must be between 0 and 3600")
+    if unknown := [word for word in chosen.rows if not chosen_rows([word])]:
+        parser.error(f"no row has {unknown[0]!r} in its name: see bench/README.md")
+    return chosen
+
+
+def measured_parts(
+    chosen: argparse.Namespace,
+    rows: Sequence[Row],
+    measure: Callable[[Site, Sequence[Row], argparse.Namespace], list[Measured]],
+) -> dict[str, Part]:
     began_at = time.time()
     with _site(chosen, rows) as site:
         for reason in site.left_out:
             say(f"Left out: {reason}.")
-        rows = [row for row in rows if site.can_run(row.ours)]
         rounds = f"Medians of {chosen.rounds} rounds" if chosen.rounds > 1 else "One round"
         circumstances = (
             f"{rounds} of {chosen.seconds:g} s on {date.today()}, Assent {_commit(chosen.assent)}. "
         )
         circumstances += f"All hosts share {machine(site.directory)}."
-        results = _measure(site, rows, chosen.rounds, chosen.seconds)
+        results = measure(site, [row for row in rows if site.can_run(row.ours)], chosen)
     etcd = etcd_version(site.servers["etcd"]) if "etcd" in site.servers else "etcd"
     peer = f"Assent {_commit(chosen.beside)}" if chosen.beside else etcd
     parts: dict[str, Part] = {}
-    for row in rows:
-        measured = Measured(
-            row.part, row.name, row.figure, row.goal, results[row.ours], results.get(row.base, [])
-        )
+    for measured in results:
         part = Part(peer, circumstances, left_out=site.left_out, began_at=[began_at])
-        parts.setdefault(row.part, part).rows.append(measured)
+        parts.setdefault(measured.part, part).rows.append(measured)
     return parts
 
 
-def main(arguments: Sequence[str]) -> int:
-    chosen = _arguments(arguments)
+def conduct(
+    chosen: argparse.Namespace,
+    run: Callable[[argparse.Namespace], dict[str, Part]],
+    complaints: Callable[[Sequence[Measured]], Iterable[str]] = lambda _: (),
+) -> int:
+    """Runs a benchmark, writes and prints its results, and returns the exit code."""
     end_orderly()
     keep_bytecode()
     for name in [name for name in os.environ if name.startswith(("ASSENT_", "ETCD_"))]:
         del os.environ[name]  # these would change the settings of the servers
     try:
-        parts = _run(chosen)
+        parts = run(chosen)
     except Failed as failure:
         say(str(failure))
         return 1
@@ -232,9 +237,20 @@ def main(arguments: Sequence[str]) -> int:
     for name, part in parts.items():
         print(f"\n### {TITLES[name]}\n\n{table(name, part)}")
     rows = [row for part in parts.values() for row in part.rows]
+    found = list(complaints(rows))
     for row in rows:
-        for failed in row.failures:
-            print(f"{row.part}: {row.name}: {failed}")
+        found += [f"{row.part}: {row.name}: {failed}" for failed in row.failures]
         if row.is_missed:
-            print(f"{row.part}: {row.name}: the ratio {row.ratio} misses the goal of {row.goal:g}")
-    return int(not rows or any(row.is_missed or row.failures for row in rows))
+            found.append(f"{row.part}: {row.name}: the ratio {row.ratio} misses the goal of {row.goal:g}")
+    for line in found:
+        print(line)
+    return int(not rows or bool(found))
+
+
+def _run(chosen: argparse.Namespace) -> dict[str, Part]:
+    rows = [beside_other(row) if chosen.beside else row for row in chosen_rows(chosen.rows)]
+    return measured_parts(chosen, rows, _measure)
+
+
+def main(arguments: Sequence[str]) -> int:
+    return conduct(_arguments(arguments), _run)

@@ -7,6 +7,7 @@ from statistics import median
 from typing import Final
 
 from bench.deployed.results import Measured, Part
+from bench.deployed.rows import FLEETS
 from bench.deployed.trials import Figures
 
 TITLES: Final = {
@@ -16,6 +17,8 @@ TITLES: Final = {
     "neighbours": "A quiet user beside a heavy one",
     "growth": "Ten times as much",
     "learners": "What two learners cost the leader",
+    "fleet": "A fleet of programs",
+    "sizes": "Fleets on Assent alone",
 }
 # Locks are among them because their ratio is the worst.
 _HEADLINE_ROWS: Final = (
@@ -54,6 +57,20 @@ def headline(parts: dict[str, Part]) -> str:
         "with Assent's client",
     ]
     return _markdown(header, ((name, proxy[name], own[name]) for name in _HEADLINE_ROWS))
+
+
+def fleet_headline(part: Part) -> str:
+    """Returns the ratios to etcd that have a goal, of both fleets side by side."""
+    phases: dict[str, list[str]] = {}
+    for row in part.rows:
+        if row.goal is not None:
+            phases.setdefault(row.name.partition(": ")[2], []).append(_ratio(row))
+    header = [
+        f"processor time relative to {part.peer}",
+        f"{FLEETS['etcd']} programs with etcd's Go client",
+        f"{FLEETS['own']} with Assent's client",
+    ]
+    return _markdown(header, ((phase, *ratios) for phase, ratios in phases.items()))
 
 
 def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -111,6 +128,17 @@ def _learners(row: Measured) -> Sequence[str]:
     return row.name, *_pair(row, "voter_us"), _ratio(row), *_pair(row, "rate")
 
 
+def _fleet(row: Measured) -> Sequence[str]:
+    seconds, memory = (" / ".join(_pair(row, figure)) for figure in ("seconds", "memory_mib"))
+    harm = f"{row.harm('ours') or 'none'} / {row.harm('base') or ('none' if row.base else _NONE)}"
+    return row.name, *_pair(row, "cpu_us", 1e6), _ratio(row), seconds, memory, harm
+
+
+def _sizes(row: Measured) -> Sequence[str]:
+    units = ("seconds", 1), ("cpu_us", 1e6), ("cpu_us", 1e3 * row.ours[0].programs), ("memory_mib", 1)
+    return row.name, *(_number(row.ours, *each) for each in units), row.harm("ours") or "none"
+
+
 _SPEED_HEADER: Final = (
     "workload",
     "Assent, ops/s",
@@ -126,6 +154,8 @@ _LATENCY_FORM: Final = (
 )
 _FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]]]] = {
     "idle": (("three idle hosts", "Assent", "{peer}", "ratio"), _idle),
+    "fleet": (("phase", "Assent, processor s", "{peer}", "ratio", "seconds", "MiB", "harm"), _fleet),
+    "sizes": (("phase", "seconds", "processor s", "processor ms a program", "MiB", "harm"), _sizes),
     "proxy": (_SPEED_HEADER, _speed),
     "own": (_SPEED_HEADER, _speed),
     "neighbours": (

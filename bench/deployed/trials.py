@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
@@ -23,13 +23,13 @@ from bench.deployed.rows import Load, Trial
 _OWN_LOAD = Path(__file__).with_name("own_load.py")
 _PATIENCE_SECONDS = 120.0
 _MAX_FOREIGN_CORES = 0.3  # the kernel's own threads take up to a part of this, for the disk and the network
-_IDLE_SECONDS = 10.0  # in which each idle client renews its lease once
+_IDLE_SECONDS = 10.0
 _HEAVY_STRETCH = 2  # beside a flood, answers are few and come in bursts: so measure that much longer
 
 
 @dataclass(slots=True)
 class Figures:
-    """The result of a trial. Processor times are microseconds for one operation, or one idle second."""
+    """The result of a trial. Processor times are microseconds for one operation, idle second or phase."""
 
     rate: float
     p50_ms: float
@@ -44,7 +44,11 @@ class Figures:
     heavy_errors: int = 0  # under overload, refusals are no fault
     foreign_cores: float = 0.0  # used by other programs meanwhile, or withheld from a virtual machine
 
-    memory_mib: float = 0.0  # of all idle servers, with shared pages counted once (PSS)
+    memory_mib: float = 0.0  # of all servers, if they are idle or serve a fleet
+
+    programs: int = 0  # in the fleet
+    seconds: float = 0.0  # that its phase took
+    harm: dict[str, int] = field(default_factory=dict)  # such as {"keys deleted": 2}
 
     @property
     def is_disturbed(self) -> bool:
@@ -78,9 +82,12 @@ class Program:
 
     def window(self) -> Window:
         """Returns what was completed since the last call."""
+        return Window(**self.ask({}))
+
+    def ask(self, order: object) -> Any:
         with contextlib.suppress(BrokenPipeError):  # the missing answer says more
-            os.write(self._input.fileno(), b"\n")
-        return Window(**self._read())
+            os.write(self._input.fileno(), f"{json.dumps(order)}\n".encode())
+        return self._read()
 
     def stop(self) -> None:
         self._input.close()
@@ -114,18 +121,15 @@ class Runner:
         if isinstance(self.cluster, Assent):
             self.cluster.add_learners(trial.learners)
         if trial.load.work == "idle":
-            with (
-                self._program(trial, trial.load, USERS[0]) if trial.load.callers else contextlib.nullcontext()
-            ):
-                return self._measure_idle()
+            return self._measure_idle()
         if trial.heavy is None:
-            with self._program(trial, trial.load, USERS[0]) as only:
+            with self.program(trial, trial.load, USERS[0]) as only:
                 return self._measure(only, trial.load, self.seconds)
         seconds = self.seconds * _HEAVY_STRETCH
         # The quiet program starts first: beside a flood, that would take seconds.
         with (
-            self._program(trial, trial.load, USERS[1]) as quiet,
-            self._program(trial, trial.heavy, USERS[0]) as heavy,
+            self.program(trial, trial.load, USERS[1]) as quiet,
+            self.program(trial, trial.heavy, USERS[0]) as heavy,
         ):
             heavy.window()
             figures = self._measure(quiet, trial.load, seconds)
@@ -143,9 +147,8 @@ class Runner:
         before = self.cluster.spent(processes)
         time.sleep(seconds)
         spent = sum(now - before.get(each, 0) for each, now in self.cluster.spent(processes).items())
-        memory = [each.memory_full_info() for each in processes]
-        memory_mib = sum(getattr(each, "pss", each.uss) for each in memory) / 2**20
-        return Figures(0, 0, 0, round(1e6 * spent / seconds), 0, 0, 0, "", memory_mib=round(memory_mib))
+        memory_mib = self.cluster.memory_mib()
+        return Figures(0, 0, 0, round(1e6 * spent / seconds), 0, 0, 0, "", memory_mib=memory_mib)
 
     def _measure(self, program: Program, load: Load, seconds: float) -> Figures:
         processes = self.cluster.processes()
@@ -178,7 +181,7 @@ class Runner:
         )
 
     @contextlib.contextmanager
-    def _program(self, trial: Trial, load: Load, user: str) -> Iterator[Program]:
+    def program(self, trial: Trial, load: Load, user: str) -> Iterator[Program]:
         cluster = self.cluster
         job: dict[str, object] = asdict(load) | {"prefix": f"/registry/{user}-{load.work}-{load.keys}/"}
         voters = cluster.hosts[:VOTERS]

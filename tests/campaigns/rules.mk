@@ -4,8 +4,8 @@
 NAME   :=
 PICKS  ?= 24
 PYTHONS ?= 3.12 3.13 3.14 3.15
-FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections connection_storm \
-  encrypted_watcher_storm feature_costs silent_dns archive
+FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections deployed.fleet \
+  feature_costs silent_dns archive
 # Together, these use each library that setup.cfg names for Assent and its extras. The two tours at the end try
 # click, because the other tests of the command line need the test runner of click 8.2.
 LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_ports.py raft/core/test_crc.py kvstore/protocol \

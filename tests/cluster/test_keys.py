@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from contextlib import ExitStack
+from functools import partial
 
 import pytest
+import zmq
 
-from bench.encrypted_watcher_storm import connect_again
 from bench.harness import raise_descriptor_limit
 from kvstore.cli import exit_codes
 from kvstore.client import Client, KeyRefused
+from kvstore.client.engine.credentials import encrypt
 from kvstore.key_files import (
     ClientKeys,
     ClusterKeys,
@@ -80,8 +83,34 @@ def test_a_thousand_watchers_that_connect_at_once_cause_no_election(tmp_path):
     """Their handshakes have a thread of their own, so heartbeats do not wait for them."""
     raise_descriptor_limit()
     patient = ("--election-timeout-ms", "1333")  # this machine may have other work
-    with KeyedCluster(tmp_path, 3, patient) as cluster:
-        assert connect_again(cluster, watchers=1000, times=1) == 0
+    with KeyedCluster(tmp_path, 3, patient) as cluster, ExitStack() as stack:
+        leader, root = cluster.wait_for_leader(), cluster.keys.root_client()
+        term = cluster.status(leader)["term"]
+        write_client_keys(tmp_path / "load.key", root)
+        stack.enter_context(Load(cluster.endpoints, tmp_path / "load.key"))
+        context = stack.enter_context(zmq.Context())
+        context.set(zmq.MAX_SOCKETS, 1024)
+        watchers = [stack.enter_context(context.socket(zmq.SUB)) for _ in range(1000)]
+        for watcher in watchers:
+            watcher.linger = 0
+            encrypt(watcher, root, root.cluster_keys[0])
+            watcher.subscribe(b"/all")
+            watcher.connect(cluster.watch_endpoints[leader])
+        client = stack.enter_context(Client(cluster.endpoints, keys=root, timeout_seconds=WAIT_SECONDS))
+
+        def hears_a_put(watcher):
+            if not watcher.poll(0):  # a put before the node knows of a subscription does not reach it
+                client.put("/all", "")
+            return watcher.poll(100)
+
+        def have_all_connected():
+            return (cluster.status(leader) or {}).get("watchers", 0) >= len(watchers)
+
+        cluster.wait_for("all watchers", have_all_connected, 3 * WAIT_SECONDS)
+        for watcher in watchers:
+            cluster.wait_for("an event", partial(hears_a_put, watcher), 3 * WAIT_SECONDS)
+            watcher.close()
+        assert cluster.status(cluster.wait_for_leader())["term"] == term
 
 
 @pytest.mark.parametrize(
