@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -30,6 +31,7 @@ class Both:
 
     def __init__(self, cluster: FakeCluster, client: Client, url: str) -> None:
         self.endpoints, self.ours, self.url = ",".join(cluster.endpoints), client, url
+        self.cluster = cluster
         self.etcd = Gateway(url, Access(), 30)
 
     def export(self, *words: str, code: int = 0) -> str:
@@ -147,12 +149,12 @@ def test_a_run_that_is_interrupted_or_disturbed_says_so_and_the_next_ends_it(bot
         (lambda: both.ours.users.add("late"), NOT_EQUAL),
         (lambda: both.ours.revoke_lease(7), 0),  # leases go on ending when the writers have stopped
     ):
-        monkeypatch.setattr(Mirror, "copy_all", lambda self, late=late: (copy_all(self), late()))
+        monkeypatch.setattr(Mirror, "copy_all", lambda *given, late=late: (copy_all(*given), late()))
         assert ("equals this" in both.export(code=code)) == (not code)
     assert "the key /leased, whose lease a client may hold" in both.export(code=REFUSED)
     role = {"name": "theirs"}
     monkeypatch.setattr(
-        Mirror, "copy_all", lambda self: (copy_all(self), both.etcd.ask("auth/role/add", **role))
+        Mirror, "copy_all", lambda *given: (copy_all(*given), both.etcd.ask("auth/role/add", **role))
     )
     both.export("--replace", code=NOT_EQUAL)
     assert "the role theirs" in both.export(code=REFUSED)
@@ -278,3 +280,62 @@ def test_a_proxy_of_the_same_cluster_is_refused(both: Both) -> None:
 def test_options_that_do_not_fit_are_refused(words: str, said: str) -> None:
     done = CliRunner().invoke(cli, words.split())
     assert done.exit_code == USAGE and said in done.output
+
+
+@pytest.mark.parametrize("fate", ["founded anew", "gone back", "gone back and on"])
+def test_another_store_with_the_same_id_does_not_pass_for_the_exported(both: Both, monkeypatch, fate) -> None:
+    status = Client.status
+    for number, words in enumerate([(), ("--prepare",), ()]):
+        origin = 2 if number and fate == "founded anew" else 1
+        monkeypatch.setattr(Client, "status", lambda self, at=origin: status(self)._replace(origin=at))
+        with FakeCluster(1) as cluster, Client(cluster.endpoints) as client:
+            cluster.nodes[cluster.leader].cluster_id = "7"
+            cluster.tell_time(1e9 + (number if fate == "gone back and on" else 0))
+            for _ in range(0 if number and fate == "gone back" else 3 + number):
+                client.put("/a", str(number))
+            both.endpoints = ",".join(cluster.endpoints)
+            said = both.export(*words, code=REFUSED if number else 0)
+        assert not number or ("has the data of" in said and "the key /a" in said)
+        assert both.in_etcd() == [(b"/a", b"0", 0)]
+
+
+def test_an_interrupted_export_tells_its_own_writes_from_those_of_others(both: Both, monkeypatch) -> None:
+    both.cluster.tell_time(1e9)  # from then on it has a log
+    both.ours.put("/old", "1")
+    both.export("--prepare")
+    for name in "abc":
+        both.ours.put(f"/{name}", "1")
+
+    def interrupt() -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                Mirror, "prepare", lambda self: (self.copy_keys(), signal.raise_signal(signal.SIGINT))
+            )
+            both.export("--prepare", code=130)
+
+    interrupt()
+    for number in range(30):
+        both.ours.put("/a", f"new {number}")
+    both.ours.delete("/b")
+    interrupt()
+    both.etcd.ask("kv/put", key=b"/c", value=b"theirs")
+    both.etcd.ask("kv/deleterange", key=b"/old")
+    both.etcd.ask("auth/role/add", name="theirs")
+    assert "such as the key /c, the deleted key /old, the role theirs." in both.export(code=REFUSED)
+    assert (b"/c", b"theirs", 0) in both.in_etcd()
+
+
+def test_an_export_that_was_interrupted_among_the_users_goes_on(both: Both, monkeypatch) -> None:
+    both.ours.users.add("web", read="/app")
+    ask = Gateway.ask
+
+    def fail(self, method, **fields):
+        if method == "auth/user/grant":
+            raise KeyboardInterrupt
+        return ask(self, method, **fields)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Gateway, "ask", fail)
+        both.export(code=130)
+    both.export()
+    assert read_accounts(both.etcd).users == {"web": {"user:web"}}

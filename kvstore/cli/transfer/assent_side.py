@@ -20,6 +20,7 @@ from kvstore.protocol_codes import MAX_KEEPALIVES, MAX_MESSAGE_BYTES, MAX_PUT_BY
 
 ALL: Final = b"\x00", b"\x00"  # the range of all keys
 PAGE_KEYS: Final = 4000
+_LOG_ENTRIES: Final = 20  # of one request
 _ALARMS: Final = b"etcd/alarm/"  # where etcd proxies keep their alarms, which mean nothing to an etcd
 _ALARM: Final = re.compile(_ALARMS + rb"[0-9a-f]{16}/(NONE|NOSPACE|CORRUPT)")
 _OWNED: Final = (
@@ -69,6 +70,29 @@ class AssentSide:
         except Compacted:
             return False
         return True
+
+    def changed_ms(self, revision: int, records: Sequence[tuple[bytes, int]]) -> int:
+        """Returns the time of the last known change up to a revision, or 0. `records` outlast the history."""
+        stamps: list[Stamp | None] = []
+        with suppress(UpgradeNeeded, Compacted):
+            stamps += self.client.lowlevel.run(stamps_steps(records))
+            log = self.client.history.log("", match="prefix", until=revision, limit=1, values=False)
+            stamps += (entry.stamp for entry in log.entries)
+        return max((round(stamp.time.timestamp() * 1000) for stamp in stamps if stamp), default=0)
+
+    def versions(self, key: bytes, since: int) -> Iterator[KeyValue]:
+        """Yields the records of a key that were replaced after a revision, as far as the history tells."""
+        until = None
+        with suppress(UpgradeNeeded, Compacted):
+            while until is None or until > since:
+                log = self.client.history.log(key, match="key", until=until, limit=_LOG_ENTRIES)
+                for entry in log.entries:
+                    if entry.revision <= since:
+                        return
+                    yield from (change.before for change in entry.changes if change.before)
+                if not (log.more and log.entries):
+                    return
+                until = log.entries[-1].revision - 1
 
     def count(self) -> int:
         alarms = self.client.prefix(_ALARMS, keys_only=True).items if self._hides_alarms else ()

@@ -49,6 +49,10 @@ class Wanted(NamedTuple):
     lease: int  # in the source
 
 
+def digest_of(value: bytes) -> bytes:
+    return hashlib.sha256(value).digest()
+
+
 class Comparison:
     """The keys of a source and a target. What its methods hand out for a change counts as changed."""
 
@@ -70,10 +74,7 @@ class Comparison:
         self._fill(
             table,
             6,
-            (
-                (key, hashlib.sha256(value).digest(), len(key) + len(value), *rest)
-                for key, value, *rest in rows
-            ),
+            ((key, digest_of(value), len(key) + len(value), *rest) for key, value, *rest in rows),
         )
 
     def _fill(self, table: str, width: int, rows: Iterable[tuple[Any, ...]]) -> None:
@@ -156,19 +157,68 @@ class Comparison:
             "(SELECT min(created) FROM wanted JOIN target USING (key) WHERE is_misplaced)"
         )
 
-    def first_turn(self) -> int:
-        """Follows plan(). Returns the source's revision from which keys are created anew, or 0."""
-        return int(self._database.execute("SELECT min(turn) FROM wanted WHERE turn").fetchone()[0] or 0)
+    def staying(self, copied: int) -> int:
+        """Plans. Lowers a revision of the source until no key that is as old is to be created anew."""
+        self.plan()
+        first = self._database.execute("SELECT min(turn) FROM wanted WHERE turn").fetchone()[0]
+        return min(copied, int(first) - 1) if first else copied
+
+    def newest_put(self, revision: int) -> list[tuple[bytes, int]]:
+        """Returns the source's last record up to this revision, if it has any, as key and revision."""
+        query = "SELECT key, modified FROM source WHERE modified <= ? ORDER BY modified DESC LIMIT 1"
+        return self._database.execute(query, (revision,)).fetchall()
+
+    def differing_since(self, source_revision: int) -> Iterator[tuple[bytes, int]]:
+        """Yields the target's keys and revisions where the source has had another value since then."""
+        return self._database.execute(
+            "SELECT key, target.modified FROM source JOIN target USING (key) "
+            "WHERE source.modified <= ? AND source.digest != target.digest",
+            (source_revision,),
+        )
+
+    def created_anew(self, after_revision: int) -> Iterator[tuple[bytes, int]]:
+        """Yields the target's keys and revisions where the source has a newer key with another value."""
+        return self._database.execute(
+            "SELECT key, target.modified FROM source JOIN target USING (key) "
+            "WHERE source.created > ? AND source.digest != target.digest",
+            (after_revision,),
+        )
+
+    def hold_back(self, keys: Iterable[bytes], after_revision: int) -> int:
+        """Leaves out these keys, and all from the first of them that the source created after a revision.
+
+        Returns the revision at which it created that one, or 0.
+        """
+        self._fill("spared", 1, zip(keys))
+        query = "SELECT min(created) FROM source WHERE key IN spared AND created > ?"
+        first = self._database.execute(query, (after_revision,)).fetchone()[0]
+        self._database.execute(
+            "INSERT OR IGNORE INTO spared SELECT key FROM source WHERE created >= ?", (first,)
+        )
+        self._forget_spared()
+        return int(first or 0)
 
     def leave_out(self, keys: Iterable[bytes]) -> None:
         """Goes on as if neither side had these keys."""
         self._fill("spared", 1, zip(keys))
+        self._forget_spared()
+
+    def _forget_spared(self) -> None:
         for table in ("source", "target"):
             self._database.execute(f"DELETE FROM {table} WHERE key IN spared")
 
     def written_keys(self, after_revision: int) -> Iterator[bytes]:
         """Yields the keys that were put in the target after this revision of it."""
         return self._keys("SELECT key FROM target WHERE modified > ?", after_revision)
+
+    def written_otherwise(self, after_revision: int) -> Iterator[tuple[bytes, bytes, int]]:
+        """Yields those among them that are no copy of what the source has, with digest and lease."""
+        return self._database.execute(
+            "SELECT key, target.digest, target.lease FROM target LEFT JOIN source USING (key) "
+            "WHERE target.modified > ? "
+            "AND (source.digest IS NOT target.digest OR target.lease NOT IN (0, source.lease))",
+            (after_revision,),
+        )
 
     def lost_keys(self, source_revision: int, leases: Iterable[int]) -> Iterator[bytes]:
         """Yields the keys that the source has had since this revision of it, and that the target lacks.

@@ -48,6 +48,15 @@ class EtcdSide:
         found = self.gateway.ask("kv/range", key=key, keys_only=True).get("kvs")
         return _row(found[0]).lease if found else 0
 
+    def lacked(self, key: bytes, revision: int) -> bool:
+        """Tells whether the history shows that the key did not exist at this revision."""
+        try:
+            return not self.gateway.ask("kv/range", key=key, revision=revision, keys_only=True).get("kvs")
+        except EtcdFailed as error:
+            if "has been compacted" not in str(error):
+                raise
+            return False
+
     def space(self) -> tuple[int, int]:
         """Returns the bytes that etcd uses, and its quota. That is 0 if etcd does not tell it."""
         status = self.gateway.ask("maintenance/status")

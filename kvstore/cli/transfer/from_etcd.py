@@ -21,7 +21,7 @@ from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.mirror import Mirror, is_parking, oldest_kept, warn_of_ended
+from kvstore.cli.transfer.mirror import Mirror, oldest_kept, warn_of_ended
 from kvstore.cli.transfer.own_writes import OwnWrites, some_keys
 from kvstore.cli.transfer.room import check_assent, check_other
 from kvstore.errors import AssentError, PermissionDenied, TooLarge
@@ -115,7 +115,7 @@ def take_over(
         warnings = _short_leases(etcd, began) if prepare else []
         check_other(etcd.gateway, ours.client.status().cluster_id)
         check_assent(found, etcd, ours, replace=replace)
-        own = OwnWrites(found, etcd, ours)
+        own = OwnWrites(mirror, etcd, ours)
         losses = own.losses() if replace else []
         if prepare and not replace:
             warnings += own.spare()
@@ -133,9 +133,9 @@ def take_over(
         why = "" if prepare else mirror.why_not_equal()
         done = mirror.done
         own.end(done.source_revision, is_finished=not (prepare or why))
-        kept = sum(not is_parking(lease) for _, lease in found.own_keys())
+        kept = sum(1 for _ in own.kept_keys())
         if kept and not replace:
-            names = some_keys(key for key, lease in found.own_keys() if not is_parking(lease))
+            names = some_keys(own.kept_keys())
             warnings.append(
                 f"kept {output.counted(kept, 'key')} that etcd does not have: --replace deletes {names}"
             )
@@ -148,7 +148,7 @@ def take_over(
 
 def _last_run(mirror: Mirror, own: OwnWrites, *, replace: bool) -> list[str]:
     """Returns a warning if it has deleted keys that had a lease."""
-    parked = [key for key, lease in mirror.found.own_keys() if is_parking(lease)]
+    parked = [key for key, lease in mirror.found.own_keys() if mirror.is_own_parking(lease)]
     released = [] if replace else own.delete_released()
 
     def next_round() -> None:
@@ -183,7 +183,8 @@ def _lost_history(ours: AssentSide, etcd_revision: int) -> list[str]:
         return []
     return [
         f"the import discards this cluster's history up to revision {last}, except that of kept paths: "
-        "`assent undo` and `assent revert` cannot go back to it"
+        "`assent undo` and `assent revert` cannot go back to it, and running watches and waiters for locks "
+        'end with the error "compacted"'
     ]
 
 

@@ -12,6 +12,7 @@ run, so that it goes if the source no longer has it.
 from __future__ import annotations
 
 import secrets
+import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -21,6 +22,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kvstore.cli import output
 from kvstore.cli.transfer.comparison import Comparison, Row, Wanted
+from kvstore.errors import AssentError
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS
 
 ROUNDS: Final = 3  # one to copy, one for what happened meanwhile, and one for the proof
@@ -33,6 +35,8 @@ _SCANNED_BYTES: Final = 16 << 20
 _CHUNK_CALLS: Final = 500  # that are under way together
 _TRIAL_SECONDS: Final = 60
 _PARKING: Final = 0x7061726B  # the upper half of the id of a parking lease
+_OWNER_BITS: Final = 20  # follow that half, and tell whose it is
+_PLACES: Final = 1 << (32 - _OWNER_BITS)  # parking leases of one owner
 _PARKING_SECONDS: Final = 365 * 86_400
 
 Item = TypeVar("Item")
@@ -117,7 +121,8 @@ class Mirror:
         self._target_revision = 0  # what it is if nobody else has written since the last comparison began
         self._source_leases: set[int] = set()  # when leases were last copied
         self._seen_leases: set[int] = set()  # of the source, at any time of this run
-        self._parking = _parking_places(target) if parks else repeat(0)
+        self._parking = self._parking_places() if parks else repeat(0)
+        self.owner = ""  # of the parking leases, since several sources may have keys in one target
         self.found = Comparison()
         self.done = Copied()
 
@@ -266,9 +271,24 @@ class Mirror:
             self._target.write([[Put(key, None, lease) for key, _, lease in batch]])
             self._target_revision += 1
 
+    def is_own_parking(self, lease: int) -> bool:
+        return lease in _parking_leases(self.owner)
+
+    def _parking_places(self) -> Iterator[int]:
+        """Yields a lease for each key that is to be parked."""
+        taken = self._target.leases()
+        for lease in _parking_leases(self.owner):
+            if lease not in taken:
+                self._target.grant({lease: _PARKING_SECONDS})
+                yield from repeat(lease, MAX_LEASE_KEYS)
+        raise AssentError(
+            f"{_PLACES} runs have prepared this move: revoke the leases that begin with {_PARKING:x}"
+        )
+
     def _end_parking(self) -> None:
         """The keys that are still parked are those that the source has lost."""
-        leases = set(filter(is_parking, self._target.leases())) - self._source_leases
+        is_over = is_parking if self._deletes else self.is_own_parking
+        leases = set(filter(is_over, self._target.leases())) - self._source_leases
         self.done.deleted += self.found.forget_leased(leases)
         for lease in leases:
             self._target.revoke(lease)
@@ -278,12 +298,9 @@ def is_parking(lease: int) -> bool:
     return lease >> 32 == _PARKING
 
 
-def _parking_places(side: Side) -> Iterator[int]:
-    """Yields a lease for each key that is to be parked."""
-    while True:
-        lease = _PARKING << 32 | secrets.randbits(32)
-        side.grant({lease: _PARKING_SECONDS})
-        yield from repeat(lease, MAX_LEASE_KEYS)
+def _parking_leases(owner: str) -> range:
+    first = _PARKING << 32 | zlib.crc32(owner.encode()) % (1 << _OWNER_BITS) * _PLACES
+    return range(first, first + _PLACES)
 
 
 @contextmanager

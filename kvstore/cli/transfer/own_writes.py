@@ -17,14 +17,13 @@ from kvstore.cli import output
 from kvstore.cli.exit_codes import NotOurs
 from kvstore.cli.transfer import stages
 from kvstore.cli.transfer.etcd_users import IMPORT_MARK
-from kvstore.cli.transfer.mirror import batches, is_parking, shown
+from kvstore.cli.transfer.mirror import Mirror, batches, is_parking, shown
 from kvstore.errors import PermissionDenied, UserExists, UserNotFound
 from kvstore.protocol.users import ROLE
 from kvstore.state_machine.leases import MIN_TTL_SECONDS
 
 if TYPE_CHECKING:
     from kvstore.cli.transfer.assent_side import AssentSide
-    from kvstore.cli.transfer.comparison import Comparison
     from kvstore.cli.transfer.etcd_side import EtcdSide
 
 _SHOWN: Final = 3  # keys in a message
@@ -34,28 +33,54 @@ _GIVE_UP: Final = "--replace gives that up, and also deletes all keys that etcd 
 class OwnWrites:
     """Owned by one run. Each method judges the newest comparison."""
 
-    def __init__(self, found: Comparison, etcd: EtcdSide, ours: AssentSide) -> None:
-        self._found, self._etcd, self._ours = found, etcd, ours
-        ours.signature = f"import from etcd {etcd.gateway.cluster_id:x}"
-        self._prefix = f"{ROLE}{IMPORT_MARK}{etcd.gateway.cluster_id:x}:"
+    def __init__(self, mirror: Mirror, etcd: EtcdSide, ours: AssentSide) -> None:
+        self._mirror, self._found, self._etcd, self._ours = mirror, mirror.found, etcd, ours
         self._outcome = "Nothing was changed"
+        self._held_from = 0  # the revision of etcd from whose keys on a preparation copies none
         marks: list[re.Match[str]] = []
         with suppress(PermissionDenied):  # only an administrator reads and leaves marks
-            pattern = re.compile(rf"{self._prefix}([0-9]+):([0-9]+):(\w+)")
+            pattern = re.compile(
+                rf"{ROLE}{IMPORT_MARK}{etcd.gateway.cluster_id:x}(?:-(\d+))?:(\d+):(\d+):(\w+)"
+            )
             marks = [
                 mark for user in ours.client.users.list().users if (mark := pattern.fullmatch(user.name))
             ]
         self._names = [mark[0] for mark in marks]
         # Each key that etcd has had since the revision `_copied` was here, and no import has deleted it.
-        self._serial, self._copied, self._stage = max(
-            ((int(mark[1]), int(mark[2]), mark[3]) for mark in marks), default=(0, 0, stages.PREPARED)
+        number, self._serial, self._copied, self._stage = max(
+            ((int(mark[1] or 1), int(mark[2]), int(mark[3]), mark[4]) for mark in marks),
+            default=(1, 0, 0, stages.PREPARED),
         )
+        self._name_source(number)
+        if self._is_other_etcd():
+            self._serial, self._copied, self._stage = 0, 0, stages.PREPARED
+            self._name_source(number + 1)
+
+    def _name_source(self, number: int) -> None:
+        """Each etcd with default settings has the same id, so they are numbered."""
+        source = f"{self._etcd.gateway.cluster_id:x}" + (f"-{number}" if number > 1 else "")
+        self._ours.signature = self._mirror.owner = f"import from etcd {source}"
+        self._prefix = f"{ROLE}{IMPORT_MARK}{source}:"
+
+    def _is_other_etcd(self) -> bool:
+        """The etcd of the mark cannot have gone back, nor have changed a value without a new revision."""
+        return self._mirror.done.source_revision < self._copied or any(
+            self._ours.select(self._found.differing_since(self._copied), is_signed=True)
+        )
+
+    def kept_keys(self) -> Iterator[bytes]:
+        """Yields the keys that only this cluster has, except those that an import of this etcd has parked."""
+        return (key for key, lease in self._found.own_keys() if not self._mirror.is_own_parking(lease))
 
     def _endangered(self) -> Iterator[bytes]:
         """Yields the keys that others have put or deleted here, and that a copy would change."""
         self._found.plan()
-        parked = ((key, at) for key, lease, at in self._found.own_leased_keys() if is_parking(lease))
+        leased = self._found.own_leased_keys()
+        parked = ((key, at) for key, lease, at in leased if self._mirror.is_own_parking(lease))
         yield from self._ours.select(chain(self._found.changing_keys(), parked), is_signed=False)
+        if stages.is_finished(self._stage):  # what this etcd lacked at the time came from one with its id
+            copies = self._ours.select(self._found.created_anew(self._copied), is_signed=True)
+            yield from (key for key in copies if self._etcd.lacked(key, self._copied))
         side = self._ours if self._stage == stages.COPYING else self._etcd
         yield from self._found.lost_keys(self._copied, side.leases())
 
@@ -68,8 +93,8 @@ class OwnWrites:
         if not (keys := some_keys(self._endangered())):
             return ""
         if self._serial:
-            return f"what was written or deleted here outside of an import, in {keys}"
-        return f"this cluster's own data, or the copy of an import before 0.7, in {keys}"
+            return f"what was written or deleted here outside of an import from this etcd, in {keys}"
+        return f"this cluster's own data, or the copy of an import before 0.7 or from another etcd, in {keys}"
 
     def _other_leases(self) -> str:
         """A lease cannot change its TTL, so a copy would revoke one that has the id of a lease of etcd."""
@@ -80,7 +105,7 @@ class OwnWrites:
     def losses(self) -> list[str]:
         """Names what a run with --replace destroys."""
         changes = self._changes()
-        extra = some_keys(key for key, lease in self._found.own_keys() if not is_parking(lease))
+        extra = some_keys(self.kept_keys())
         return [
             *([f"--replace overwrites {changes}"] if changes else []),
             *([f"--replace deletes what etcd does not have: {extra}"] if extra else []),
@@ -113,8 +138,14 @@ class OwnWrites:
         """Keeps a preparation off the keys of others, and names them. The last run decides about them."""
         warnings = []
         if changes := self._changes():
-            self._found.leave_out(self._endangered())
+            # The mark must not claim a key that never came, and younger keys can only be created behind it.
+            self._held_from = self._found.hold_back(self._endangered(), self._copied)
             warnings.append(f"did not overwrite {changes}. The last run does so only with --replace")
+        if self._held_from:
+            warnings.append(
+                "keys are created in their order, so the younger ones wait, too. To keep the last run short, "
+                "delete what collides in one of the stores, and prepare again"
+            )
         if leases := self._other_leases():
             warnings.append(f"{leases} has another TTL in etcd, so the last run needs --replace")
         return warnings
@@ -122,10 +153,8 @@ class OwnWrites:
     def begin(self, *, prepare: bool) -> None:
         """Precedes each round, so that the mark is true wherever that is interrupted."""
         self._outcome = "The import has stopped, and is not complete"
-        self._found.plan()
-        first = self._found.first_turn()
         stage = self._stage if prepare else stages.of_last_run(self._stage, self._etcd, self._ours)
-        self._set(min(self._copied, first - 1) if first else self._copied, stage)
+        self._set(self._found.staying(self._copied), stage)
 
     def delete_released(self) -> list[bytes]:
         """Follows check() and begin(). A lock that has ended in etcd must not block anybody here."""
@@ -136,7 +165,8 @@ class OwnWrites:
         return keys
 
     def end(self, etcd_revision: int, *, is_finished: bool) -> None:
-        self._set(etcd_revision, stages.finished(self._ours) if is_finished else self._stage)
+        copied = min(etcd_revision, self._held_from - 1) if self._held_from else etcd_revision
+        self._set(copied, stages.finished(self._ours) if is_finished else self._stage)
 
     def _set(self, copied: int, stage: str) -> None:
         """The new mark comes before the old ones go, so that an interruption leaves one."""

@@ -2,15 +2,12 @@
 
 Knows both sides of a mirror. It can be repeated: then it only changes what differs.
 
-An export leaves a mark in etcd: a role without rights, whose name has this cluster's id, etcd's revision at
-the end of the run, the revision that was copied, the stage of the move, and a fingerprint of the users and
-roles. So the next run knows what others have changed since, and no client sees an additional key.
+An export leaves a mark in etcd, by which the next run knows what others have changed since.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import asdict, dataclass
 from itertools import chain, islice, product
@@ -21,9 +18,11 @@ from kvstore.cli.exit_codes import NotEqual, NotOurs
 from kvstore.cli.progress import Progress
 from kvstore.cli.transfer import etcd_users, stages
 from kvstore.cli.transfer.assent_side import AssentSide
+from kvstore.cli.transfer.comparison import Comparison, digest_of
 from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.etcd_users import MARK, ROOT, Accounts
+from kvstore.cli.transfer.etcd_users import ROOT, Accounts
+from kvstore.cli.transfer.export_mark import PARTIAL, Mark, State
 from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown, warn_of_ended
 from kvstore.cli.transfer.room import check_etcd, check_other
 
@@ -31,7 +30,6 @@ if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
 
 MARGIN: Final = 1_000_000_000  # by which etcd's revision is advised to exceed this cluster's
-_RUNNING: Final = "running"  # in a mark, in place of the revisions, until the run has ended
 _SHOWN: Final = 3  # keys, users and roles in a refusal
 
 
@@ -99,29 +97,36 @@ def hand_over(
     ours: AssentSide, etcd: EtcdSide, tell: Callable[[str], None], *, replace: bool, prepare: bool
 ) -> HandedOver:
     """Raises NotOurs before any change if etcd has data of its own, unless `replace` gives that up."""
-    gateway, cluster_id = etcd.gateway, ours.client.status().cluster_id
+    gateway, status = etcd.gateway, ours.client.status()
     listed = ours.client.users.list()
     present = etcd_users.read_accounts(gateway)
-    check_other(gateway, cluster_id)
+    check_other(gateway, status.cluster_id)
     wanted = etcd_users.with_administrators(etcd_users.accounts_of(listed.users), present, gateway.user)
-    mark = _Mark(gateway, cluster_id)
+    mark, before = Mark(gateway, status.cluster_id), etcd.revision()
     with closing(Mirror(ours, etcd, tell, deletes=True)) as mirror:
         mirror.compare()
+        found, done = mirror.found, mirror.done
+        doubt = _why_other_store(mark.state, status.origin, found, ours)
+        last = State() if doubt else mark.state
         if not replace:
-            _check_owner(mirror, mark, _other_accounts(mark, wanted, present, gateway.user), ours, etcd)
-        check_etcd(mirror.found, etcd)
-        stage = mark.stage if prepare else stages.of_last_run(mark.stage, ours, etcd)
-        mark.set(_RUNNING)
+            _check_owner(found, last, doubt, _other_accounts(last, wanted, present, gateway.user), ours, etcd)
+        check_etcd(found, etcd)
+        stage = last.stage if prepare else stages.of_last_run(last.stage, ours, etcd)
+
+        accounts, is_changed = _fingerprint(wanted), bool(_differing(wanted, present))
+        running = State(before, found.staying(last.copied), PARTIAL if is_changed else accounts, stage)
+        mark.set(_dated(running, mirror, ours)._replace(origin=status.origin, is_running=True))
         tell("copying users")
         etcd_users.copy_accounts(gateway, wanted, present)
+        mark.set(mark.state._replace(accounts=accounts))
         if prepare:
             mirror.prepare()
         else:
-            mirror.copy_all()
+            mirror.copy_all(lambda: mark.set(mark.state._replace(copied=found.staying(mark.state.copied))))
         etcd_revision = etcd.revision()
-        done = mirror.done
-        state = f"{etcd_revision}:{done.source_revision}:{_fingerprint(wanted)}"
-        mark.set(f"{state}:{stage}")
+        mark.set(
+            _dated(State(etcd_revision, done.source_revision, accounts, stage, status.origin), mirror, ours)
+        )
         why = _why_other_accounts(wanted, gateway)
         if prepare:
             check_etcd(mirror.found, etcd)  # once more, since it is only now known what the keys take there
@@ -134,7 +139,7 @@ def hand_over(
         # These leases have no keys. A client of etcd may hold them, and otherwise they run out.
         for lease in etcd.leases() - ours.leases() if replace else ():
             etcd.revoke(lease)
-        mark.set(f"{state}:{stages.finished(etcd)}")
+        mark.set(mark.state._replace(stage=stages.finished(etcd)))
     revision = ours.revision()
     if etcd_revision >= oldest_kept(revision):
         etcd.compact(oldest_kept(revision))  # in etcd's history, these numbers mean other changes
@@ -157,34 +162,20 @@ def _removed(wanted: Accounts, present: Accounts) -> list[str]:
     return users + [f"the role {name}" for name in present.roles if name not in wanted.roles]
 
 
-class _Mark:
-    """The role by which an export knows an etcd that it has written to."""
+def _dated(state: State, mirror: Mirror, ours: AssentSide) -> State:
+    seen = mirror.done.source_revision
+    return state._replace(seen=seen, seen_ms=ours.changed_ms(seen, mirror.found.newest_put(seen)))
 
-    def __init__(self, gateway: Gateway, cluster_id: str) -> None:
-        self._gateway = gateway
-        self._prefix = f"{MARK}{cluster_id}:"
-        self._names = [
-            name for name in gateway.ask("auth/role/list").get("roles", ()) if name.startswith(MARK)
-        ]
-        states = [name.removeprefix(self._prefix) for name in self._names if name.startswith(self._prefix)]
-        self.is_running = _RUNNING in states
-        ended = filter(None, (re.fullmatch(r"([0-9]+):([0-9]+)(?::(\w+):(\w+))?", each) for each in states))
-        # Before 0.7, a mark had only the revisions.
-        self.revision, self.copied, self.accounts, stage = max(
-            ((int(each[1]), int(each[2]), each[3] or "", each[4] or stages.COPYING) for each in ended),
-            default=(0, 0, "", stages.PREPARED),
-        )
-        self.stage = stages.COPYING if self.is_running else stage
 
-    def set(self, state: str) -> None:
-        """The new mark comes before the old ones go, so that an interruption leaves one."""
-        new = self._prefix + state
-        if new not in self._names:
-            self._gateway.ask("auth/role/add", name=new)
-        for name in self._names:
-            if name != new:
-                self._gateway.ask("auth/role/delete", role=name)
-        self._names = [new]
+def _why_other_store(last: State, origin: int, found: Comparison, ours: AssentSide) -> str:
+    """A store that was wiped or put back keeps its id, but makes the same revisions at a later time."""
+    if last.origin not in (0, origin):
+        return "another cluster with the same id"
+    if ours.revision() < last.seen or 0 < last.seen_ms < ours.changed_ms(
+        last.seen, found.newest_put(last.seen)
+    ):
+        return f"a revision {last.seen} that this cluster has lost, or never had"
+    return ""
 
 
 def _fingerprint(accounts: Accounts) -> str:
@@ -193,40 +184,62 @@ def _fingerprint(accounts: Accounts) -> str:
     return stages.fingerprint((users, roles))
 
 
-def _other_accounts(mark: _Mark, wanted: Accounts, present: Accounts, login: str) -> list[str]:
+def _other_accounts(last: State, wanted: Accounts, present: Accounts, login: str) -> list[str]:
     """Names the users and roles that a copy would change, unless etcd has them as the last export left them.
 
     To switch logins on, a person may have added root and the user of this export, or given them that role.
     """
-    if not mark.revision:
+    if last.accounts == PARTIAL:  # what is only missing may not have been copied yet
+        holders = {name: roles | wanted.users.get(name, set()) for name, roles in present.users.items()}
+        roles = {name: wanted.roles.get(name, {}) | has for name, has in present.roles.items()}
+        return etcd_users.endangered(wanted, Accounts(holders, roles))
+    if not last.revision:
         return etcd_users.endangered(wanted, present)
     admins = [name for name in {ROOT, login} if ROOT in present.users.get(name, ())]
     pasts = ((present.users[name], present.users[name] - {ROOT}, None) for name in admins)
     for past in product(*pasts):
         users = {**present.users, **dict(zip(admins, past, strict=True))}
         before = Accounts({name: roles for name, roles in users.items() if roles is not None}, present.roles)
-        if _fingerprint(before) == mark.accounts:
+        if _fingerprint(before) == last.accounts:
             return []
     return _differing(wanted, present)
 
 
-def _check_owner(mirror: Mirror, mark: _Mark, accounts: list[str], ours: AssentSide, etcd: EtcdSide) -> None:
+def _written(found: Comparison, last: State, ours: AssentSide) -> Iterator[bytes]:
+    """Yields the keys that others have put. An interrupted run has put only what this cluster had."""
+    if not last.is_running:
+        return found.written_keys(last.revision)
+    return (
+        key
+        for key, digest, lease in found.written_otherwise(last.revision)
+        if not any(
+            digest_of(had.value) == digest and lease in (0, had.lease)
+            for had in ours.versions(key, last.seen)
+        )
+    )
+
+
+def _check_owner(
+    found: Comparison, last: State, doubt: str, accounts: list[str], ours: AssentSide, etcd: EtcdSide
+) -> None:
     """Raises NotOurs if the export would undo what others have done in etcd.
 
     A key with an equal value counts, too. Its lease or its place in a queue may differ, and without a mark
     it is the only sign that the missing keys may have been deleted.
     """
-    if mark.is_running:
-        return
-    found, side = mirror.found, etcd if mark.stage == stages.COPYING else ours
-    written = (f"the key {shown(key)}" for key in found.written_keys(mark.revision))
-    deleted = (f"the deleted key {shown(key)}" for key in found.lost_keys(mark.copied, side.leases()))
+    side = etcd if last.stage == stages.COPYING else ours
+    written = (f"the key {shown(key)}" for key in _written(found, last, ours))
+    deleted = (f"the deleted key {shown(key)}" for key in found.lost_keys(last.copied, side.leases()))
     # After the move, a lease runs out here while its owner renews it in etcd.
-    leased = found.own_leased_keys() if stages.is_finished(mark.stage) else ()
+    leased = found.own_leased_keys() if stages.is_finished(last.stage) else ()
     held = (f"the key {shown(key)}, whose lease a client may hold" for key, _, _ in leased)
-    ended = filter(None, [stages.ended_since(mark.stage, ours, etcd)])
+    ended = filter(None, [stages.ended_since(last.stage, ours, etcd)])
     if names := list(islice(chain(written, deleted, accounts, ended, held), _SHOWN)):
-        what = "has changes from after the last export" if mark.revision else "has data of its own"
+        what = "has changes from after the last export" if last.revision else "has data of its own"
+        if doubt:
+            what = f"has the data of {doubt}"
+        elif last.is_running:
+            what = "has changes that the interrupted export may not have made"
         raise NotOurs(
             f"{etcd.gateway.url} {what}, such as {', '.join(names)}. Nothing was changed. If it is the right "
             "etcd, --replace gives that up, and makes it equal to this cluster"

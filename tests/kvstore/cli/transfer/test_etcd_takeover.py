@@ -209,7 +209,10 @@ def test_a_repeated_import_takes_back_nothing_that_others_have_written(both):
     both.ours.delete("/b")
     for _ in range(2):
         refused = both.command()
-        assert refused.exit_code == REFUSED and "outside of an import, in /a, /b." in refused.output
+        assert (
+            refused.exit_code == REFUSED
+            and "outside of an import from this etcd, in /a, /b." in refused.output
+        )
         both.etcd.put("/new", "")
         prepared = both.command("--prepare")
         assert prepared.exit_code == 0 and "did not overwrite" in prepared.output

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from random import Random
 
 import pytest
@@ -10,8 +10,10 @@ import pytest
 from kvstore.cli.exit_codes import NotOurs
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.mirror import Mirror, is_parking
+from kvstore.client import Client
 from kvstore.protocol_codes import MAX_PUT_BYTES
-from tests.kvstore.cli.transfer.two_stores import started
+from tests.kvstore.cli.transfer.two_stores import Both, gateway, started
+from tests.kvstore.client.fake_server import FakeCluster
 
 
 class Interrupted(Exception):
@@ -106,7 +108,14 @@ class Move:
                 assert not prepare and records(ours) == before
                 assert self.is_used or self.was_finished
             else:
-                self.copies = {key: item.create_revision for key, item in source.items()}
+                # A preparation brings no new key from the first one on that it has to spare.
+                new = {key for key in source if self.copies.get(key) != source[key].create_revision}
+                held = [source[key].create_revision for key in new & self.put.keys() if prepare]
+                self.copies = {
+                    key: item.create_revision
+                    for key, item in source.items()
+                    if all(item.create_revision < first for first in held)
+                }
                 self.is_finished |= done.equal
                 self.was_finished |= done.equal
                 assert prepare or (done.equal and in_order(ours, source) == in_order(etcd, source))
@@ -186,3 +195,53 @@ def test_a_value_that_leaves_no_room_for_a_message_is_signed_too(both):
     both.take_over(prepare=True)
     both.etcd.put("/a", "")
     assert both.take_over().equal
+
+
+@contextmanager
+def second_etcd(both, cluster_id):
+    with (
+        FakeCluster(1) as cluster,
+        gateway(cluster, cluster_id) as address,
+        Client(cluster.endpoints) as etcd,
+    ):
+        yield Both(etcd, address, both.ours, both.endpoints)
+
+
+def test_two_etcds_are_prepared_side_by_side(both):
+    with second_etcd(both, "8") as other:
+        for each, lease in ((both, 7), (other, 8)):
+            each.etcd.put(f"/{lease}", "up", lease=each.etcd.grant_lease(500, id=lease).id)
+            each.take_over(prepare=True)
+        assert both.take_over().equal and is_parking(both.ours.get("/8").lease)
+        assert other.take_over().equal and set(both.ours.leases().ids) == {7, 8}
+
+
+def test_a_spared_key_that_is_deleted_here_comes_from_etcd(both):
+    both.ours.put("/b", "mine")
+    for key in ("/a", "/b", "/c"):
+        both.etcd.put(key, "theirs")
+    assert "younger ones wait" in both.take_over(prepare=True).warnings[-1]
+    both.ours.delete("/b")
+    assert both.take_over().equal and both.ours.get("/b").value == b"theirs"
+
+
+@pytest.mark.parametrize(
+    "puts", [0, 1, 4], ids=["at a lower revision", "with another value", "with a later key"]
+)
+def test_another_etcd_with_the_same_id_overwrites_nothing(both, puts):
+    for _ in range(2):
+        both.etcd.put("/shared", "first")
+    both.take_over()
+    with second_etcd(both, "7") as other:
+        for _ in range(puts):
+            other.etcd.put("/before", "")
+        other.etcd.put("/shared", "second")
+        for _ in range(2):
+            with pytest.raises(NotOurs, match="in /shared"):
+                other.take_over()
+            other.take_over(prepare=True)
+            other.etcd.put("/more", "")
+        assert both.ours.get("/shared").value == b"first"
+        for key in ("/shared", "/before"):  # an etcd that passes for the first has no key as old as its mark
+            other.etcd.delete(key)
+        assert other.take_over().equal

@@ -23,11 +23,11 @@ from tests.kvstore.client.fake_server import FakeCluster
 
 
 @contextmanager
-def gateway(cluster: FakeCluster) -> Iterator[str]:
+def gateway(cluster: FakeCluster, cluster_id: str = "7") -> Iterator[str]:
     """The address of a proxy before this cluster: to the import, it is an etcd."""
     loop, started, stopping = asyncio.new_event_loop(), threading.Event(), asyncio.Event()
     for node in cluster.nodes.values():
-        node.cluster_id = "7"
+        node.cluster_id = cluster_id
     listener = socket.socket()
     listener.bind(("127.0.0.1", 0))
     address = "http://{}:{}".format(*listener.getsockname())
