@@ -26,6 +26,7 @@ from kvstore.etcd.pages import FLOOR_BYTES, PLENTY_BYTES, Pages
 from kvstore.etcd.password_checks import PasswordChecks
 from kvstore.etcd.proto.encoders import PART_BYTES, EventWriter, HeaderWriter
 from kvstore.etcd.proto.messages import KeyValue, ResponseHeader
+from kvstore.etcd.renewals import Renewals
 from kvstore.etcd.shares import Share, Shares
 from kvstore.etcd.standby import Standby
 from kvstore.etcd.unread import LOOK_SECONDS, MAX_ANSWER_BYTES, Unread
@@ -100,6 +101,7 @@ class Proxy:
         self.shares = Shares(client, self.headroom.admits)
         self.shared_watches = SharedWatches(client, self.contact)
         self.readers = Readers()
+        self.renewals = Renewals()
         self.unread = Unread()
         self.pages = Pages(self.headroom, lambda: self.unread.answer_bytes.total())
         client.lowlevel.watches.has_room = self.pages.has_room_for_history

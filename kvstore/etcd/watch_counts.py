@@ -25,6 +25,7 @@ class WatchCounts:
     def __init__(self) -> None:
         self.watches: Counter[str] = Counter()  # by caller
         self._ranges: dict[str, Counter[Range]] = {}
+        self.crowds: Counter[Range] = Counter()  # the watches of all callers
         self._total = 0
 
     def add(self, caller: str, watched: Range, *, nodes: int, limit: int = 0) -> None:
@@ -39,6 +40,7 @@ class WatchCounts:
             [(holder, held)] = self.watches.most_common(1)
             raise _refusal(f"this proxy has {self._total} watches, and {holder} holds {held} of them")
         ranges[watched] += 1
+        self.crowds[watched] += 1
         self._ranges[caller] = ranges
         self.watches[caller] += 1
         self._total += 1
@@ -48,6 +50,9 @@ class WatchCounts:
         ranges[watched] -= 1
         self.watches[caller] -= 1
         self._total -= 1
+        self.crowds[watched] -= 1
+        if not self.crowds[watched]:
+            del self.crowds[watched]
         if not ranges[watched]:
             del ranges[watched]
         if not ranges:

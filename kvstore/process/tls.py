@@ -89,6 +89,7 @@ class Certificate:
     def _read(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.sslobject_class = _Explaining
+        context.num_tickets = 0  # they cost a third of a handshake, and gRPC never resumes a session
         context.set_alpn_protocols(self._protocols)
         file = self._certificate
         try:

@@ -111,6 +111,12 @@ def response_of_one(header: bytes, item: KeyValue) -> bytes:
     return b"%b\x12%b%b\x20\x01" % (header, varint(len(record)), record)
 
 
+def renewal_response(header: bytes, lease: int, ttl_seconds: int) -> bytes:
+    """Encodes a LeaseKeepAliveResponse."""
+    number = b"\x10" + varint(lease) if lease else b""
+    return header + number + (b"\x18" + varint(ttl_seconds) if ttl_seconds else b"")
+
+
 def sized(tag: bytes, body: bytes) -> bytes:
     """Encodes a field that holds a message."""
     return b"%b%b%b" % (tag, varint(len(body)), body)

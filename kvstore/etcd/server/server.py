@@ -28,7 +28,9 @@ log = logging.getLogger("assent.etcd")
 
 WAITING_CONNECTIONS: Final = 4096  # that the system has accepted, and the server has not
 MAX_CONNECTIONS: Final = 16_384  # as at a node
-MAX_AT_ONCE: Final = 64  # accepted in a row, before other work gets its turn
+# Accepted in one iteration of the loop, which also serves all who are connected. A handshake takes as long as
+# dozens of their requests. The others wait in the system's queue.
+MAX_AT_ONCE: Final = 4
 AGAIN_SECONDS: Final = 1.0  # after the system had no room for another connection
 LOG_SECONDS: Final = 10.0  # between two lines about connections that were refused
 END_SECONDS: Final = 2.0  # for calls that are under way when the server stops

@@ -14,8 +14,9 @@ from typing import Final
 
 from kvstore.client import AssentError, LeaseNotFound, PermissionDenied
 from kvstore.client.ops import leases as lease_calls
-from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked, LeasesRenewed
+from kvstore.client.results import LeaseGranted, LeaseInfo, LeaseList, LeaseRevoked
 from kvstore.etcd.method import Caller, Method
+from kvstore.etcd.proto.encoders import renewal_response
 from kvstore.etcd.proto.messages import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -30,6 +31,7 @@ from kvstore.etcd.proto.messages import (
     LeaseTimeToLiveResponse,
 )
 from kvstore.etcd.proxy import Proxy, lease_number
+from kvstore.etcd.renewals import Renewed
 from kvstore.etcd.services import ownerless
 
 MAX_OPEN_RENEWALS: Final = 1000  # of one stream
@@ -90,7 +92,7 @@ async def leases(proxy: Proxy, request: LeaseLeasesRequest, caller: Caller) -> L
 async def keep_alive(
     proxy: Proxy,
     requests: AsyncIterator[LeaseKeepAliveRequest],
-    send: Callable[[LeaseKeepAliveResponse], Awaitable[None]],
+    send: Callable[[bytes], Awaitable[None]],
     caller: Caller,
 ) -> None:
     """Answers in the order of the requests. Asks for the next renewal before the last one is answered.
@@ -99,8 +101,7 @@ async def keep_alive(
     for a renewal, and would lose their leases.
     """
     await proxy.identify(caller, any_age=True)
-    open_renewals: asyncio.Queue[tuple[int, asyncio.Future[LeasesRenewed]] | None]
-    open_renewals = asyncio.Queue(MAX_OPEN_RENEWALS)
+    open_renewals: asyncio.Queue[tuple[int, Renewed] | None] = asyncio.Queue(MAX_OPEN_RENEWALS)
 
     async def read() -> None:
         async for request in requests:
@@ -110,10 +111,9 @@ async def keep_alive(
     async def answer() -> None:
         while (renewal := await open_renewals.get()) is not None:
             number, renewing = renewal
-            renewed = await renewing
+            revision, ttl_seconds = await renewing
             await proxy.logins.confirm(caller)
-            header = proxy.header(renewed.revision)
-            await send(LeaseKeepAliveResponse(header=header, ID=number, TTL=renewed.ttls[0]))
+            await send(renewal_response(proxy.encoded_header(revision), number, ttl_seconds))
 
     try:
         async with asyncio.TaskGroup() as sides:
@@ -121,15 +121,15 @@ async def keep_alive(
             sides.create_task(answer())
     finally:
         while not open_renewals.empty():
-            if (left := open_renewals.get_nowait()) is not None:
-                left[1].cancel()
+            if (left := open_renewals.get_nowait()) is not None and not left[1].cancel():
+                left[1].exception()  # nobody else will look at it
 
 
-def _renewal(proxy: Proxy, number: int, caller: Caller) -> asyncio.Future[LeasesRenewed]:
+def _renewal(proxy: Proxy, number: int, caller: Caller) -> Renewed:
     if number:
-        return proxy.ask_at_once(lease_calls.keep_alive_call([lease_number(number)]), caller)
-    no_such_lease: asyncio.Future[LeasesRenewed] = asyncio.get_running_loop().create_future()
-    no_such_lease.set_result(LeasesRenewed(proxy.revision, [0]))
+        return proxy.renewals.renew(lease_number(number), caller.user or 0, proxy.client_of(caller))
+    no_such_lease: Renewed = asyncio.get_running_loop().create_future()
+    no_such_lease.set_result((proxy.revision, 0))
     return no_such_lease
 
 

@@ -36,6 +36,12 @@ FRAGMENT_BYTES: Final = 3 << 19  # of a fragment, and of a response with several
 TURN_BYTES: Final = 256 << 10
 MAX_REVISIONS: Final = 1000  # in one response, as in etcd
 MANY_WAITING: Final = 4  # revisions; fewer are sent in a response each, as etcd does while a watch keeps up
+# A message costs far more than a small event in it. So each watch of a crowd pauses after a small message,
+# and sends what has come meanwhile together. A change after a quiet time still leaves at once.
+CROWD: Final = 32  # watches of one range at this proxy; fewer never pause
+PAUSE_SECONDS_PER_WATCH: Final = 0.001
+MAX_PAUSE_SECONDS: Final = 0.5
+SMALL_BYTES: Final = 16 << 10
 PAST_BYTES: Final = 64 << 10  # a watch with a longer past is not for a shared watch
 PREVIOUS_AT_ONCE: Final = 32  # former records that a watch reads side by side
 # For these refusals, the cancel reason of a watch includes the status code.
@@ -155,6 +161,9 @@ class Watcher:
         self._has_moved = asyncio.Event()
         self._cancel_reason: str | None = None  # set once it is cancelled
         self._has_ended = False
+        self._range = request.key, request.range_end, request.prev_kv
+        self._paused_until = 0.0
+        self._pause: asyncio.Future[None] | None = None  # while it lasts
         self._told_at = monotonic()
         self._reminder: asyncio.TimerHandle | None = None
         self._telling: asyncio.Future[None] | None = None
@@ -185,6 +194,7 @@ class Watcher:
     def cancel(self, reason: str = "") -> None:
         if self._cancel_reason is None:
             self._cancel_reason = reason
+        self._end_pause()
         self._feed.cancel()
 
     async def judge(self) -> None:
@@ -203,7 +213,10 @@ class Watcher:
 
     async def _pass_on(self, batch: WatchBatch) -> None:
         outlet = self._outlet
+        has_paused = False
         if batch.events:
+            if has_paused := (seconds := self._paused_until - monotonic()) > 0:
+                await self._wait_out(seconds)
             await outlet.await_room()
         while batch.revision > outlet.limit:
             self._reach(batch.revision - 1)
@@ -211,7 +224,7 @@ class Watcher:
         if batch.revision < self.taken or (batch.revision == self.taken and batch.events):
             self._has_moved.set()
             return  # from before the watch's beginning, at a node that lags
-        batches = self._with_waiting(batch) if self._feed.waiting and batch.events else [batch]
+        batches = self._with_waiting(batch, has_paused) if self._feed.waiting and batch.events else [batch]
         revision = self.taken = batches[-1].revision
         if self.is_wider or self._wants_nothing:
             batches = [*map(self._requested, batches)]
@@ -223,12 +236,26 @@ class Watcher:
             if self._request.progress_notify:
                 self._tell_progress()
 
-    def _with_waiting(self, batch: WatchBatch) -> list[WatchBatch]:
+    async def _wait_out(self, seconds: float) -> None:
+        loop = asyncio.get_running_loop()
+        self._pause, timer = loop.create_future(), loop.call_later(seconds, self._end_pause)
+        try:
+            await self._pause
+        finally:
+            self._pause = None
+            timer.cancel()
+
+    def _end_pause(self) -> None:
+        self._paused_until = 0.0
+        if self._pause is not None and not self._pause.done():
+            self._pause.set_result(None)
+
+    def _with_waiting(self, batch: WatchBatch, has_paused: bool) -> list[WatchBatch]:
         """Adds the revisions that go into the same response: those of the past, as in etcd, or all that wait
         if the watch is behind."""
         feed, batches, size_bytes = self._feed, [batch], size_bytes_of(batch)
         queue, last = feed.waiting, self._outlet.limit
-        if len(queue) < MANY_WAITING:
+        if len(queue) < MANY_WAITING and not has_paused:
             last = min(feed.past_revision, last)
         while queue and queue[0].events and queue[0].revision <= last and len(batches) < MAX_REVISIONS:
             size_bytes += size_bytes_of(queue[0])
@@ -268,6 +295,10 @@ class Watcher:
         elif self._cancel_reason is None:  # one message needs no lock, and this is the hot path
             await outlet.write(events_response(header, self.number, events, is_cut=False))
         self._told_at = monotonic()
+        if (crowd := self._proxy.watch_counts.crowds[self._range]) >= CROWD and sum(
+            map(len, events)
+        ) < SMALL_BYTES:
+            self._paused_until = self._told_at + min(crowd * PAUSE_SECONDS_PER_WATCH, MAX_PAUSE_SECONDS)
 
     async def _with_previous(self, batch: WatchBatch) -> WatchBatch:
         """Reads the former records that a node has left out because there were too many."""
@@ -310,6 +341,7 @@ class Watcher:
         """Returns when all events up to this revision were sent, or the watch has ended."""
         while self.is_behind(revision):
             self._has_moved.clear()
+            self._end_pause()
             self._feed.request_progress()
             await self._has_moved.wait()
             if self.is_behind(revision):

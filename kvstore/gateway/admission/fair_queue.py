@@ -56,11 +56,11 @@ class FairQueue:
         tenant.request_work >>= periods
         tenant.renewals = 0
 
-    def passes_renewal(self, tenant: Tenant) -> bool:
+    def passes_renewal(self, tenant: Tenant, units: int = 1) -> bool:
         """Tells whether a renewal of this tenant may overtake all that waits, and counts it."""
         if tenant.period != self._period:
             self._age(tenant)
-        tenant.renewals += 1
+        tenant.renewals += units
         return tenant.renewals <= MAX_RENEWALS
 
     def offer(self, frame: PendingFrame, now: float) -> bool:

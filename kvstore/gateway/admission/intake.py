@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import Final
 
 from kvstore.gateway.admission.fair_queue import FairQueue
-from kvstore.gateway.admission.lease_renewals import LeaseRenewals, is_renewal
+from kvstore.gateway.admission.lease_renewals import LeaseRenewals, is_renewal, units_of
 from kvstore.gateway.alarms.space_alarm import MAX_DECODE_SECONDS, SpaceAlarm, split_frame
 from kvstore.gateway.callers import Callers, Tenant
 from kvstore.gateway.overview import Overview
@@ -69,7 +69,7 @@ class Intake:
                 self._take_read(frame, bodies, frame.kind)
             else:
                 self._meter(tenant.throttle, frame, bodies, now)
-        elif is_renewal(bodies) and self.fair_queue.passes_renewal(tenant):
+        elif is_renewal(bodies) and self.fair_queue.passes_renewal(tenant, units_of(bodies[0])):
             self.renewals.held.add(self._pending.add(frame), bodies)
         elif tenant.throttle is None:
             self._take_write(frame, bodies, now)
@@ -91,7 +91,7 @@ class Intake:
             some = list(run)
             part = frame if len(some) == len(bodies) else frame.part(start, some)
             start += len(some)
-            if is_urgent and all(self.fair_queue.passes_renewal(frame.caller.tenant) for _ in some):
+            if is_urgent and self.fair_queue.passes_renewal(frame.caller.tenant, sum(map(units_of, some))):
                 self.renewals.held.add(self._pending.add(part), some)
             else:
                 others.append((part, some))

@@ -1,4 +1,4 @@
-"""Combines single lease renewals that arrive within a short time into one batch of proposals.
+"""Combines lease renewals that arrive within a short time into one batch of proposals.
 
 Each renewal alone would cost a log entry, a sync and a round of messages. Renewals can wait: no client reads
 what they write, and a lease that is renewed a little later only ends a little later. The first renewal is
@@ -8,6 +8,7 @@ time, or with the next write. Knows only the first bytes of a renewal's body.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from kvstore.gateway.pending_requests import Batch
@@ -15,16 +16,23 @@ from kvstore.protocol_codes import LEASE_KEEPALIVE, TAG_BYTES, USER_TAG
 
 GATHER_SECONDS: Final = 0.1
 
-# Follows the first byte of a short msgpack array: session 0, sequence 0, acknowledged_below 0, operation.
-_START: Final = bytes((0, 0, 0, LEASE_KEEPALIVE))
-_BEHIND_TAG: Final = slice(TAG_BYTES + 1, TAG_BYTES + 5)
+# The head of a short or a longer msgpack array, then session 0, sequence 0, acknowledged_below 0, operation.
+_RENEWAL: Final = re.compile(
+    rb"(?:%b.{%d})?(?:[\x90-\x9f]|\xdc..)\0\0\0%b"
+    % (re.escape(USER_TAG), TAG_BYTES - len(USER_TAG), re.escape(bytes([LEASE_KEEPALIVE]))),
+    re.DOTALL,
+)
+_UNIT_BYTES: Final = 128
 
 
 def is_renewal(bodies: list[bytes]) -> bool:
-    """True for a frame with one short renewal and nothing else. The state machine checks its arguments."""
-    return len(bodies) == 1 and (
-        bodies[0][1:5] == _START or (bodies[0][_BEHIND_TAG] == _START and bodies[0].startswith(USER_TAG))
-    )
+    """True for a frame with one renewal and nothing else. The state machine checks its arguments."""
+    return len(bodies) == 1 and _RENEWAL.match(bodies[0]) is not None
+
+
+def units_of(renewal: bytes) -> int:
+    """A renewal of many leases, as a proxy gathers them, counts as several."""
+    return 1 + len(renewal) // _UNIT_BYTES
 
 
 class LeaseRenewals:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgpack
 import pytest
 
 from kvstore.etcd.errors import (
@@ -28,7 +29,7 @@ from kvstore.etcd.proto.messages import (
     TxnRequest,
 )
 from kvstore.etcd.services.table import BY_GATEWAY_PATH
-from kvstore.protocol_codes import LEASE_KEEPALIVE
+from kvstore.protocol_codes import LEASE_KEEPALIVE, WRITE
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 
 NOT_THERE = (NOT_FOUND, "etcdserver: requested lease not found")
@@ -120,15 +121,42 @@ def test_a_stream_renews_leases_in_the_order_of_its_requests() -> None:
     with_proxy(scenario)
 
 
+def renewals_at(proxy):
+    """The leases of each renewal that the cluster has got."""
+    seen = [request for request in proxy.cluster.nodes["n1"].seen if request.kind == WRITE]
+    writes = [msgpack.unpackb(body) for request in seen for body in request.bodies]
+    return [write[4:] for write in writes if write[3] == LEASE_KEEPALIVE]
+
+
+def test_the_renewals_of_many_streams_are_few_requests_and_each_gets_its_own_answer() -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        for lease in range(1, 41):
+            await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=100 + lease, ID=lease))
+        streams = [proxy.converse("Lease/LeaseKeepAlive") for _ in range(42)]
+        streams[0].ask(LeaseKeepAliveRequest(ID=1))
+        await streams[0].next()
+        before = len(renewals_at(proxy))
+        for lease, stream in enumerate(streams, 1):
+            stream.ask(LeaseKeepAliveRequest(ID=lease))
+        answers = [await stream.next() for stream in streams]
+        assert [(each.ID, each.TTL) for each in answers] == [
+            (n, 100 + n if n <= 40 else 0) for n in range(1, 43)
+        ]
+        assert len(renewals_at(proxy)) - before <= 3 and not proxy.proxy.renewals._by_user
+        for stream in streams:
+            stream.running.cancel()
+
+    with_proxy(scenario)
+
+
 def test_a_stream_asks_for_the_next_renewal_before_the_last_one_is_answered() -> None:
     async def scenario(proxy: CalledProxy) -> None:
         await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=100, ID=1))
         stream = proxy.converse("Lease/LeaseKeepAlive")
         stream.can_read.clear()
-        renewals_before = len(proxy.cluster.nodes["n1"].writes())
         for _ in range(20):
             stream.ask(LeaseKeepAliveRequest(ID=1))
-        while len(proxy.cluster.nodes["n1"].writes()) < renewals_before + 20:
+        while sum(map(len, renewals_at(proxy))) < 20:
             await proxy.call("KV/Range", RangeRequest(key=b"a"))
         assert stream.answers.empty()
         stream.can_read.set()

@@ -95,10 +95,10 @@ def test_what_a_leader_held_when_it_lost_its_place_is_answered() -> None:
     assert isinstance(reply, Refusal) and reply.code == protocol.NOT_LEADER
 
 
-def test_only_renewals_of_few_leases_are_held() -> None:
+def test_only_renewals_are_held() -> None:
     assert is_renewal([keepalive_body([7])]) and is_renewal([keepalive_body([1 << 60, 2])])
     others = [grant_body(0, 0, 0, 5), revoke_body(0, 0, 0, 5), put_body(0, 0, 0, b"k", b"v"), b"", b"\x94"]
-    others.append(keepalive_body(range(1, 100)))
+    assert is_renewal([keepalive_body(range(1, 1001))])  # as a proxy gathers them
     assert not any(is_renewal([body]) for body in others)
     assert not is_renewal([keepalive_body([7]), keepalive_body([8])])
 

@@ -1,0 +1,134 @@
+"""What many clients of a proxy share: renewals, and the messages of a crowd of watches."""
+
+import asyncio
+
+import pytest
+
+from kvstore.etcd import renewals
+from kvstore.etcd.errors import DENIED
+from kvstore.etcd.proto.admin import AuthEnableRequest
+from kvstore.etcd.proto.messages import (
+    LeaseGrantRequest,
+    LeaseKeepAliveRequest,
+    WatchCancelRequest,
+    WatchProgressRequest,
+    WatchRequest,
+)
+from kvstore.etcd.services import watcher
+from tests.kvstore.etcd.called_proxy import with_proxy
+from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
+from tests.kvstore.etcd.watch_calls import created, put, revisions_until
+
+HOUR = 3600.0
+
+
+def test_the_lease_of_another_user_ends_only_the_stream_that_names_it():
+    async def scenario(proxy):
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "root", "r")
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=100, ID=5))
+        await log_in(proxy, "ann", "a")
+        for lease in 1, 2, 3, 4, 6, 7:
+            await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=100, ID=lease))
+        streams = {lease: proxy.converse("Lease/LeaseKeepAlive") for lease in range(1, 8)}
+        for lease, stream in streams.items():
+            stream.ask(LeaseKeepAliveRequest(ID=lease))
+        assert await streams.pop(5).refusal() == DENIED
+        for stream in streams.values():
+            assert (await stream.next()).TTL == 100
+            stream.running.cancel()
+
+    with_proxy(scenario)
+
+
+class SilentClient:
+    """Notes the requests, and answers none."""
+
+    def __init__(self):
+        self.lowlevel, self.asked = self, asyncio.Queue()
+
+    def ask(self, call, _):
+        self.asked.put_nowait(call)
+        return asyncio.get_running_loop().create_future()
+
+
+def test_a_renewal_waits_neither_for_another_user_nor_for_a_request_that_hangs(monkeypatch):
+    async def scenario():
+        gathered, client = renewals.Renewals(), SilentClient()
+        for lease, user in (1, 1), (2, 2), (3, 1), (4, 1):
+            gathered.renew(lease, user, client)
+        assert client.asked.qsize() == 2
+        for _ in range(3):
+            await asyncio.wait_for(client.asked.get(), 60)
+        assert client.asked.empty()
+
+    asyncio.run(scenario())
+
+
+async def crowd(proxy, size):
+    streams = [proxy.converse("Watch/Watch") for _ in range(size)]
+    for stream in streams:
+        await created(stream, key=b"a", range_end=b"b")
+    return streams
+
+
+@pytest.fixture
+def long_pause(monkeypatch):
+    """No test waits it out, so whatever arrives has not waited for it."""
+    monkeypatch.setattr(watcher, "CROWD", 3)
+    monkeypatch.setattr(watcher, "PAUSE_SECONDS_PER_WATCH", HOUR)
+    monkeypatch.setattr(watcher, "MAX_PAUSE_SECONDS", HOUR)
+
+
+@pytest.mark.parametrize(("size", "value"), [(2, b""), (3, b"v" * watcher.SMALL_BYTES)], ids=["few", "large"])
+def test_few_watches_and_large_events_never_wait(long_pause, size, value):
+    async def scenario(proxy):
+        streams = await crowd(proxy, size)
+        for _ in range(3):
+            revision = await put(proxy, b"a", value)
+            for stream in streams:
+                assert await revisions_until(stream, revision) == [revision]
+
+    with_proxy(scenario)
+
+
+def test_a_crowd_gets_the_first_change_at_once_and_the_next_ones_together(long_pause):
+    async def scenario(proxy):
+        first, second, third = await crowd(proxy, 3)
+        lone = proxy.converse("Watch/Watch")
+        await created(lone, key=b"a", range_end=b"c")
+        revision = await put(proxy, b"a")
+        for stream in first, second, third, lone:
+            assert await revisions_until(stream, revision) == [revision]
+        later = [await put(proxy, b"a") for _ in range(3)]
+        assert await revisions_until(lone, later[-1]) == later
+        while any(
+            len(each.queue) < 2
+            for each in proxy.proxy.client.lowlevel.watches.active()
+            if each.range_end == b"b"
+        ):
+            await proxy.proxy.newest_revision()
+        assert first.answers.empty()
+
+        # Neither a request for progress nor the end of a watch waits for the pause.
+        first.ask(WatchRequest(progress_request=WatchProgressRequest()))
+        assert [event.kv.mod_revision for event in (await first.next()).events] == later
+        assert (await first.next()).header.revision == later[-1]
+        second.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
+        assert (await second.next()).canceled
+
+    with_proxy(scenario)
+
+
+def test_a_pause_ends_by_itself(monkeypatch):
+    monkeypatch.setattr(watcher, "CROWD", 3)
+    monkeypatch.setattr(watcher, "PAUSE_SECONDS_PER_WATCH", 0.02)
+
+    async def scenario(proxy):
+        streams = await crowd(proxy, 3)
+        revisions = [await put(proxy, b"a") for _ in range(30)]
+        for stream in streams:
+            assert await revisions_until(stream, revisions[-1]) == revisions
+
+    with_proxy(scenario)
