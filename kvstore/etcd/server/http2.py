@@ -268,6 +268,7 @@ class Http2Protocol(Connection):
                 self._refuse_call(stream_id, request.method, Refusal(*UNFINISHED))
             else:
                 oldest_at = min(oldest_at, request.heard_at)
+        self._http2.answer_window_ping()
         self._flush_soon()
         self._silence = self._loop.call_at(oldest_at + SILENCE_SECONDS, self._look_for_silence)
 
