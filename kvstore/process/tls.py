@@ -89,7 +89,8 @@ class Certificate:
     def _read(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.sslobject_class = _Explaining
-        context.num_tickets = 0  # they cost a third of a handshake, and gRPC never resumes a session
+        if "h2" in self._protocols:  # tickets cost a third of a handshake, and gRPC resumes no session
+            context.num_tickets = 0
         context.set_alpn_protocols(self._protocols)
         file = self._certificate
         try:

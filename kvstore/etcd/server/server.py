@@ -31,6 +31,10 @@ MAX_CONNECTIONS: Final = 16_384  # as at a node
 # Accepted in one iteration of the loop, which also serves all who are connected. A handshake takes as long as
 # dozens of their requests. The others wait in the system's queue.
 MAX_AT_ONCE: Final = 4
+# Nor are more accepted while so many handshakes are under way. Their clients may share a machine with
+# connected ones, whose renewals would wait behind them. A handshake that takes longer no longer counts.
+MAX_HANDSHAKES: Final = 32
+HANDSHAKE_SECONDS: Final = 0.5
 AGAIN_SECONDS: Final = 1.0  # after the system had no room for another connection
 LOG_SECONDS: Final = 10.0  # between two lines about connections that were refused
 END_SECONDS: Final = 2.0  # for calls that are under way when the server stops
@@ -58,6 +62,7 @@ class Server:
         self.gateway = Gateway(proxy, table.BY_GATEWAY_PATH)
         self.connections: set[Connection] = set()  # including those still in the TLS handshake
         self._shaking_hands: set[asyncio.Task[object]] = set()
+        self._counted: dict[asyncio.Task[object], asyncio.TimerHandle] = {}  # those that began lately
         self._most_connections = most_connections
         self._refused = 0  # since the last log line about them
         self._told_at = float("-inf")
@@ -120,6 +125,9 @@ class Server:
 
     def _accept(self) -> None:
         for _ in range(MAX_AT_ONCE):
+            if len(self._counted) >= MAX_HANDSHAKES:
+                asyncio.get_running_loop().remove_reader(self._listener)
+                return
             try:
                 connection, address = self._listener.accept()
             except OSError as error:
@@ -151,12 +159,20 @@ class Server:
 
         def on_end(_: object) -> None:
             self._shaking_hands.discard(task)
+            self._stop_counting(task)
             if task.cancelled() or task.exception() is not None:  # the client left, or does not speak TLS
                 self.connections.discard(protocol)
                 connection.close()
 
         self._shaking_hands.add(task)
+        self._counted[task] = loop.call_later(HANDSHAKE_SECONDS, self._stop_counting, task)
         task.add_done_callback(on_end)
+
+    def _stop_counting(self, task: asyncio.Task[object]) -> None:
+        if (timer := self._counted.pop(task, None)) is not None:
+            timer.cancel()
+            if len(self._counted) == MAX_HANDSHAKES - 1:
+                self._await_connections()
 
     async def _begin(self, protocol: FirstBytes, connection: socket.socket) -> None:
         await self.proxy.wake()

@@ -40,7 +40,8 @@ MANY_WAITING: Final = 4  # revisions; fewer are sent in a response each, as etcd
 # and sends what has come meanwhile together. A change after a quiet time still leaves at once.
 CROWD: Final = 32  # watches of one range at this proxy; fewer never pause
 PAUSE_SECONDS_PER_WATCH: Final = 0.001
-MAX_PAUSE_SECONDS: Final = 0.5
+MAX_PAUSE_SECONDS: Final = 0.25
+MAX_BUSY_PAUSE_SECONDS: Final = 1.0  # after a message with MANY_WAITING revisions
 SMALL_BYTES: Final = 16 << 10
 PAST_BYTES: Final = 64 << 10  # a watch with a longer past is not for a shared watch
 PREVIOUS_AT_ONCE: Final = 32  # former records that a watch reads side by side
@@ -298,7 +299,8 @@ class Watcher:
         if (crowd := self._proxy.watch_counts.crowds[self._range]) >= CROWD and sum(
             map(len, events)
         ) < SMALL_BYTES:
-            self._paused_until = self._told_at + min(crowd * PAUSE_SECONDS_PER_WATCH, MAX_PAUSE_SECONDS)
+            most_seconds = MAX_PAUSE_SECONDS if len(batches) < MANY_WAITING else MAX_BUSY_PAUSE_SECONDS
+            self._paused_until = self._told_at + min(crowd * PAUSE_SECONDS_PER_WATCH, most_seconds)
 
     async def _with_previous(self, batch: WatchBatch) -> WatchBatch:
         """Reads the former records that a node has left out because there were too many."""

@@ -90,6 +90,29 @@ def test_a_connection_above_the_limit_is_closed_and_one_that_ends_makes_room(is_
     with_server(scenario, certificate, most_connections=3)
 
 
+@pytest.mark.parametrize("leaves", [True, False])
+def test_newcomers_wait_for_a_few_handshakes_while_the_connected_are_served(leaves, monkeypatch):
+    """One gets its turn when a handshake ends, or has taken too long."""
+    monkeypatch.setattr("kvstore.etcd.server.server.MAX_HANDSHAKES", 2)
+    monkeypatch.setattr("kvstore.etcd.server.server.HANDSHAKE_SECONDS", 3600 if leaves else 0.05)
+
+    async def scenario(server, port):
+        connected = GrpcClient(*await asyncio.open_connection("127.0.0.1", port, ssl=trusting()))
+        silent = [(await asyncio.open_connection("127.0.0.1", port))[1] for _ in range(2)]
+        newcomer = asyncio.create_task(name_of(port, trusting()))
+        for _ in range(20):
+            assert (await connected.call("/etcdserverpb.KV/Put", PutRequest(key=b"a"))).refusal == (0, "")
+        if leaves:
+            assert len(server.connections) == 3 and not newcomer.done()
+            silent[0].close()
+        await newcomer
+        for writer in silent:
+            writer.close()
+        await connected.close()
+
+    with_server(scenario, Certificate(CERTIFICATES / "server.pem", CERTIFICATES / "server.key"))
+
+
 def test_a_server_without_descriptors_says_so_once_and_goes_on(monkeypatch, caplog):
     monkeypatch.setattr("kvstore.etcd.server.server.AGAIN_SECONDS", 0.01)
 
