@@ -30,10 +30,10 @@ from actors.sockets import Socket
 from actors.transport import ONE_LEFT, PEER_PORT, TransportLimits, is_subscription
 
 _GENERATED = b"\0"  # the first byte of a routing id that no client chose
-# libzmq never frees what a connection sends whose routing id is taken, unless it may take the id over. But
-# then a user who guesses a generated id of 32 bits gets the answers of another. So ids are handed over only
-# once a client has chosen one, and only for so many connections. They never are once a client is served that
-# has chosen an id with the first byte of a generated one, because another may well choose the same.
+# libzmq never frees the frames of a connection whose routing id is taken, unless handovers are on. With
+# handovers, a user who guesses a generated id of 32 bits gets the answers of another. So they are on only for
+# _MAX_HANDOVERS connections after a client has first chosen an id. They end for good when the port serves a
+# chosen id that looks like a generated one, because another client may choose the same id.
 _MAX_HANDOVERS = 4096
 _NEVER_AGAIN = -1
 

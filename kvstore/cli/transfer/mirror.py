@@ -80,7 +80,7 @@ class Side(Protocol):
     def delete(self, keys: Sequence[bytes]) -> None: ...
 
     def grant(self, ttls: Mapping[int, int]) -> None:
-        """Grants leases under these ids, for so many seconds. They must not exist."""
+        """Grants leases with these ids and TTLs. They must not exist."""
 
     def renew(self, leases: Sequence[int]) -> bool:
         """Returns False if one of the leases has ended."""

@@ -28,8 +28,8 @@ CONNECTION_WINDOW_BYTES = 4 << 20
 # `take` returns little more than this: the rest waits here, where it is counted, not in the socket's buffer.
 MAX_TAKE_BYTES = 1 << 18
 MAX_ABANDONED = 4096
-# gRPC for Go sends this ping whenever it gets data and has none open, to learn whether its windows are too small.
-# For a quiet client, ping and answer cost as much as its messages. So the answer waits for enough data to tell.
+# gRPC for Go answers data with this ping, to learn whether its windows are too small. For a quiet client,
+# pings would cost as much as its messages. So the answer waits until enough data has left to tell that.
 WINDOW_PING = bytes((2, 4, 16, 16, 9, 14, 7, 7))
 WINDOW_PING_BYTES = 16 << 10
 

@@ -31,8 +31,8 @@ MAX_CONNECTIONS: Final = 16_384  # as at a node
 # Accepted in one iteration of the loop, which also serves all who are connected. A handshake takes as long as
 # dozens of their requests. The others wait in the system's queue.
 MAX_AT_ONCE: Final = 4
-# Nor are more accepted while so many handshakes are under way. Their clients may share a machine with
-# connected ones, whose renewals would wait behind them. A handshake that takes longer no longer counts.
+# The limit of open handshakes. A newcomer may share its machine with connected clients, whose renewals would
+# wait behind its handshake there. A handshake no longer counts after HANDSHAKE_SECONDS.
 MAX_HANDSHAKES: Final = 32
 HANDSHAKE_SECONDS: Final = 0.5
 AGAIN_SECONDS: Final = 1.0  # after the system had no room for another connection

@@ -1,8 +1,8 @@
 """Asks the source of `--restore-from` whether a restored cluster has replaced this node's.
 
 A source may be slow or away, and must not keep a healthy cluster from starting. So a thread reads it, and a
-start waits only so long. Once the source has named no successor, it is not asked again before the next start:
-a trial restore that writes to the same archive must not stop a cluster that runs.
+start waits for a limited time. Once the source has named no successor, it is not asked again before the next
+start: a trial restore that writes to the same archive must not stop a cluster that runs.
 """
 
 from __future__ import annotations
