@@ -74,8 +74,8 @@ class _OfUser:
         self._asked -= 1
         error = asked.exception()
         if isinstance(error, PermissionDenied) and len(batch) > 1:  # one lease of another user refuses all
-            self._send(batch[: len(batch) // 2])
-            self._send(batch[len(batch) // 2 :])
+            for each in batch:
+                self._send([each])
         else:
             for position, (_, renewed) in enumerate(batch):
                 if renewed.done():

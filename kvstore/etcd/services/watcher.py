@@ -296,9 +296,8 @@ class Watcher:
         elif self._cancel_reason is None:  # one message needs no lock, and this is the hot path
             await outlet.write(events_response(header, self.number, events, is_cut=False))
         self._told_at = monotonic()
-        if (crowd := self._proxy.watch_counts.crowds[self._range]) >= CROWD and sum(
-            map(len, events)
-        ) < SMALL_BYTES:
+        crowd = self._proxy.watch_counts.crowds[self._range]
+        if crowd >= CROWD and not self._feed.waiting and sum(map(len, events)) < SMALL_BYTES:
             most_seconds = MAX_PAUSE_SECONDS if len(batches) < MANY_WAITING else MAX_BUSY_PAUSE_SECONDS
             self._paused_until = self._told_at + min(crowd * PAUSE_SECONDS_PER_WATCH, most_seconds)
 

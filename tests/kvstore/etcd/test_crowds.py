@@ -79,6 +79,7 @@ def long_pause(monkeypatch):
     monkeypatch.setattr(watcher, "CROWD", 3)
     monkeypatch.setattr(watcher, "PAUSE_SECONDS_PER_WATCH", HOUR)
     monkeypatch.setattr(watcher, "MAX_PAUSE_SECONDS", HOUR)
+    monkeypatch.setattr(watcher, "MAX_BUSY_PAUSE_SECONDS", HOUR)
 
 
 @pytest.mark.parametrize(("size", "value"), [(2, b""), (3, b"v" * watcher.SMALL_BYTES)], ids=["few", "large"])
@@ -117,6 +118,20 @@ def test_a_crowd_gets_the_first_change_at_once_and_the_next_ones_together(long_p
         assert (await first.next()).header.revision == later[-1]
         second.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
         assert (await second.next()).canceled
+
+    with_proxy(scenario)
+
+
+def test_a_watch_that_could_not_send_all_that_waits_does_not_pause(long_pause, monkeypatch):
+    """Progress between filtered events cuts a message short, too."""
+    monkeypatch.setattr(watcher, "MAX_REVISIONS", 1)
+
+    async def scenario(proxy):
+        revisions = [await put(proxy, b"a") for _ in range(3)]
+        await crowd(proxy, 3)
+        stream = proxy.converse("Watch/Watch")
+        await created(stream, key=b"a", range_end=b"b", start_revision=revisions[0])
+        assert await revisions_until(stream, revisions[-1]) == revisions
 
     with_proxy(scenario)
 
