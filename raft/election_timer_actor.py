@@ -30,6 +30,7 @@ from raft.actor_messages import (
     TransferOverdue,
 )
 from raft.core import Role
+from raft.core.errors import BadArgument
 
 log = logging.getLogger("assent.election")
 
@@ -67,7 +68,11 @@ class ElectionActor(Actor):
         priority: int = 1,
     ) -> None:
         super().__init__()
-        assert 0 < heartbeat_interval_seconds < election_timeout_seconds
+        if not 0 < heartbeat_interval_seconds < election_timeout_seconds:
+            raise BadArgument(
+                f"heartbeat_interval_seconds is {heartbeat_interval_seconds}, and must be above 0 and below "
+                f"election_timeout_seconds, which is {election_timeout_seconds}"
+            )
         self._election_timeout_seconds = election_timeout_seconds
         self._heartbeat_interval_seconds = heartbeat_interval_seconds
         self._idle_interval_seconds = min(

@@ -174,9 +174,9 @@ class Rehearsal(Generic[Machine]):
 
     def leader(self) -> Replica:
         """Step until all members within reach agree on a leader, and return it."""
-        assert self.run_until(lambda: self._leader() is not None), "no leader in ten seconds"
-        found = self._leader()
-        assert found is not None
+        self.run_until(self._leader)
+        if (found := self._leader()) is None:
+            raise AssertionError("no leader in ten seconds")
         return found
 
     @overload
@@ -188,7 +188,8 @@ class Rehearsal(Generic[Machine]):
     def finish(self, request: Command | Query | Errand) -> Any:
         """Step until a request is over. Returns its result, or raises its error."""
         limit = request.deadline - self.clock.now() + 1.0
-        assert self.run_until(lambda: request.is_over, seconds=limit), "it outlived its deadline"
+        is_over = self.run_until(lambda: request.is_over, seconds=limit)
+        assert is_over, "it outlived its deadline"
         return request.outcome()
 
     def _leader(self) -> Replica | None:

@@ -28,7 +28,7 @@ from raft.actor_messages import ChangeConfiguration, Reason
 from raft.assembly import Assembly, Plan
 from raft.changes import check_names
 from raft.core.entries import NodeId
-from raft.core.errors import NotLeader
+from raft.core.errors import BadArgument, BadCall, NotLeader
 from raft.core.majority import could_found_twin
 from raft.core.membership import Configuration
 from raft.core.ready import Role, RoleChange
@@ -54,10 +54,6 @@ _FORKED = explained(
     "this process was forked, and the replica runs only in the parent. Make replicas after the fork",
 )
 _lost_in_a_fork: WeakSet[Replica] = WeakSet()  # those with threads, of their own or of libzmq
-
-
-class _NoMember(ValueError, AssertionError):
-    """Releases up to 0.6 raised the latter."""
 
 
 class Replica(CommandApi, OperatorApi):
@@ -97,7 +93,7 @@ class Replica(CommandApi, OperatorApi):
         used, and EndpointUnusable if the endpoint cannot be bound.
         """
         if node_id not in members:
-            raise _NoMember(f"{node_id!r} is not among the members {sorted(members)}: use one of these names")
+            raise BadArgument(f"{node_id!r} is not among the members {sorted(members)}: use one of them")
         check_names(members)
         members = {name: with_scheme(address) for name, address in members.items()}
         if keys is not None and transport is not None:
@@ -138,7 +134,7 @@ class Replica(CommandApi, OperatorApi):
     def start(self) -> Replica:
         """Run the replica on a thread of its own."""
         self._refuse_if_forked()
-        assert self._thread is None, f"replica {self.node_id} was started twice"
+        self._refuse_if_started()
         _lost_in_a_fork.add(self)
         self._thread = threading.Thread(target=self._run, name=f"replica-{self.node_id}", daemon=True)
         self._thread.start()
@@ -166,7 +162,7 @@ class Replica(CommandApi, OperatorApi):
     def turn(self, timeout_seconds: float = 0.0) -> None:
         """Run one turn of the loop, after a wait of at most `timeout_seconds`. For use without start()."""
         self._refuse_if_forked()
-        assert self._thread is None, f"replica {self.node_id} runs on a thread"
+        self._refuse_if_started()
         try:
             self._system.turn(timeout_seconds)
         except BaseException as error:
@@ -176,9 +172,13 @@ class Replica(CommandApi, OperatorApi):
 
     def crash(self) -> None:
         """For tests without a thread: end as by a loss of power. The storage may be loaded again."""
-        assert self._thread is None, f"replica {self.node_id} runs on a thread"
+        self._refuse_if_started()
         self._system.abort()
         self._finish(None)
+
+    def _refuse_if_started(self) -> None:
+        if self._thread is not None:
+            raise BadCall(f"replica {self.node_id} was started, and runs on a thread of its own")
 
     def __enter__(self) -> Replica:
         return self.start()
@@ -243,10 +243,10 @@ class Replica(CommandApi, OperatorApi):
     def _latch(self) -> threading.Lock:
         """Returns a held lock, for the loop to release. An Event would take three locks for that."""
         self._refuse_if_forked()
-        assert self._thread is not None, "nobody would run the loop meanwhile: start() comes first"
-        assert threading.current_thread() is not self._thread, (
-            "a callback must not wait for the loop that runs it"
-        )
+        if self._thread is None:
+            raise BadCall("nobody would run the loop meanwhile: start() comes first")
+        if threading.current_thread() is self._thread:
+            raise BadCall("a callback must not wait for the loop that runs it")
         latch = threading.Lock()
         latch.acquire()
         return latch

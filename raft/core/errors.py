@@ -204,6 +204,14 @@ class TransferRefused(RaftError):
         return f"the leader stays ({self.reason}): {self.detail}"
 
 
+class BadArgument(ValueError, AssertionError):
+    """A name or a setting cannot be used. Programs of releases up to 0.6 catch it as an AssertionError."""
+
+
+class BadCall(RuntimeError, AssertionError):
+    """A call is wrong at this moment, or on this thread. It is an AssertionError for the same reason."""
+
+
 class InvariantBroken(AssertionError):
     """A fact that Raft's safety needs does not hold. Raised, not asserted, so that `python -O` keeps the
     check."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from raft.core.errors import BadArgument
+
 KIBIBYTE = 1024
 MEBIBYTE = 1024 * KIBIBYTE
 _MAY_BE_ZERO = ("incarnation", "log_grows_with_state", "priority", "thrifty_entries", "trailing_entries")
@@ -61,5 +63,6 @@ class RaftConfig:
         for name in self.__slots__:
             value = getattr(self, name)
             least = 0 if name in _MAY_BE_ZERO else 1
-            assert value >= least, f"{name} is {value}, and must be at least {least}"
+            if value < least:
+                raise BadArgument(f"{name} is {value}, and must be at least {least}")
         assert self.incarnation < 1 << 31, f"incarnation {self.incarnation} does not fit in 31 bits"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from raft.core.errors import BadArgument
 from raft.core.membership import Configuration
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import RoleChange
@@ -33,8 +34,8 @@ class ReplicaSettings:
     forks: bool = False
 
     def __post_init__(self) -> None:
-        limit = self.max_command_bytes
-        assert 0 < limit <= MOST_COMMAND_BYTES, f"commands of {limit} bytes; no frame has more than 8 MiB"
+        if not 0 < self.max_command_bytes <= MOST_COMMAND_BYTES:
+            raise BadArgument(f"max_command_bytes is {self.max_command_bytes}, and must be from 1 to 7 MiB")
 
 
 @dataclass(frozen=True, slots=True)

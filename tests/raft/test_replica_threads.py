@@ -144,9 +144,21 @@ def test_a_stop_before_the_start_gives_everything_back(tmp_path: Path) -> None:
 def test_to_wait_without_a_thread_is_a_mistake_that_is_told(tmp_path: Path) -> None:
     members = {"n1": f"ipc://{tmp_path}/n1.peer"}
     replica = Replica("n1", Adder(), members=members, storage=MemoryStorage())
-    with pytest.raises(AssertionError, match="start"):
+    with pytest.raises(RuntimeError, match="start") as caught:
         replica.apply(b"1")
+    assert isinstance(caught.value, AssertionError)  # as in 0.6
     replica.stop()
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{"max_command_bytes": 8 << 20}, {"election_timeout_seconds": 0.01}, {"heartbeat_interval_seconds": 0}],
+)
+def test_a_setting_that_cannot_work_is_named(tmp_path: Path, settings: dict) -> None:
+    members = {"n1": f"ipc://{tmp_path}/n1.peer"}
+    with pytest.raises(ValueError, match=next(iter(settings))) as caught:
+        Replica("n1", Adder(), members=members, storage=MemoryStorage(), settings=ReplicaSettings(**settings))
+    assert isinstance(caught.value, AssertionError)  # as in 0.6
 
 
 def test_an_endpoint_that_cannot_be_bound_is_told_and_the_directory_is_free_again(tmp_path: Path) -> None:
