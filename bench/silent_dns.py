@@ -128,15 +128,15 @@ async def measure(cluster: ProcessCluster, names: NameServer, rounds: int, secon
             silent, answering = median(rates[True]), median(rates[False])
             rows.append(
                 row(
-                    f"put 16x16 without names and a {role}",
+                    f"puts with silent DNS, {role} dead",
                     silent,
                     "ops/s",
-                    peer="with names",
+                    peer="with working DNS",
                     peer_value=answering,
                     target=PUT_RATIO,
                 )
             )
-            say(f"without a {role}: {silent:,.0f} puts a second, and {answering:,.0f} with names")
+            say(f"without a {role}: {silent:,.0f} puts a second, and {answering:,.0f} with DNS")
             load.goes_on.clear()  # a busy node would be late with its status
             cluster.start(victim)
             await asyncio.to_thread(cluster.wait_until_caught_up, victim)
