@@ -64,8 +64,6 @@ class Reading:
             yield from pieces
         except MemoryError:
             raise Unstorable("the memory does not suffice to read the state") from None
-        except RuntimeError as error:  # a container has changed between two steps
-            raise Unstorable(f"a query has changed the state, so make it a command: {error}") from None
         except ChildFailed as error:
             self._has_failed = True
             self._complain(error)

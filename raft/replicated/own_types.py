@@ -54,6 +54,7 @@ class Own(Kind):
             else:
                 self.content = lambda value: (len(pairs := self._pairs(value)), pairs)
         self._put: Any = setattr if cls.__setattr__ is object.__setattr__ else object.__setattr__
+        self._computed = {name for name in self.names if _is_read_only(getattr(cls, name, None))}
         self._allowed = {*self.names, "__orig_class__"}
         self._get = attrgetter(*self.names) if len(self.names) > 1 else None
 
@@ -103,9 +104,10 @@ class Own(Kind):
         if self.layout == TUPLE:
             return tuple.__new__(self.cls, values)
         value = object.__new__(self.cls) if empty is None else empty
-        put = self._put
+        put, computed = self._put, self._computed
         for name, each in zip(names, values):
-            put(value, name, each)
+            if name not in computed:
+                put(value, name, each)
         return value
 
     def _default(self, name: str) -> Any:
@@ -145,6 +147,10 @@ def layout_of(cls: Any) -> int | None:
     if options.frozen and options.eq:
         return FROZEN
     return MUTABLE if cls.__hash__ is None else None  # a key would be hashed by its address
+
+
+def _is_read_only(member: object) -> bool:
+    return isinstance(member, property) and member.fset is None
 
 
 def _is_hashable(value: object) -> bool:

@@ -15,7 +15,7 @@ from raft.replicated.kinds import STEP_BYTES as STEP_BYTES
 from raft.replicated.own_types import Own, Types
 from raft.replicated.reader import Reader as Reader
 from raft.replicated.scanner import Scanner
-from raft.replicated.writer import SMALL_WASTE_BYTES, TOLERABLE_WASTE_BYTES
+from raft.replicated.writer import SMALL_WASTE_BYTES, TOLERABLE_WASTE_BYTES, reason_of
 from raft.replicated.writer import Writer as Writer
 
 _SHORT_ARRAYS: Final = range(0x90, 0xA0)  # their first bytes, with which no stream begins
@@ -45,8 +45,8 @@ class Values(Types):
                 return msgpack.packb(items)  # type: ignore[no-any-return]
             except (OverflowError, UnicodeError):
                 pass
-        data = self.whole(writer := self.writer(items, name, is_for_all=is_for_all))
-        if is_for_all and writer.open_records:  # only a trial shows whether the user's __hash__ copes
+        data = self.whole(self.writer(items, name, is_for_all=is_for_all))
+        if is_for_all:  # reading runs code of the user's, such as __hash__, and a failure would fence all
             try:
                 self.decode(data)
             except (Outdated, ValueError) as error:
@@ -91,7 +91,9 @@ class Values(Types):
     def _steps(self, scanner: Scanner, value: Any, name: str) -> Iterator[int | None]:
         try:
             yield from scanner.steps(value)
-        except ValueError as error:
+        except MemoryError:
+            raise
+        except Exception as error:
             for _ in Writer(self, value if type(value) is list else [value], name).slices():
                 yield None  # a writer knows the path to the value
-            raise Unstorable(f"{name} cannot be replicated: {error}") from None
+            raise Unstorable(f"{name} cannot be replicated: {reason_of(error)}") from None

@@ -11,6 +11,7 @@ the writer begins to share: it defines each heavy value once, and refers to it. 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from datetime import datetime, time
 from decimal import Decimal
 from itertools import islice
@@ -117,8 +118,13 @@ class Writer:
                 if self._cost >= end:
                     yield self._flush()
                     end = self._cost + STEP_BYTES
-        except (ValueError, RecursionError) as error:
-            raise Unstorable(f"{self._path_to(self._item)} cannot be replicated: {error}") from None
+        except MemoryError:
+            raise
+        except Exception as error:  # the user's __hash__ or property may raise anything
+            path = self._name
+            with suppress(Exception):  # and so may the repr() of a key
+                path = self._path_to(self._item)
+            raise Unstorable(f"{path} cannot be replicated: {reason_of(error)}") from None
         yield self._flush()
 
     def spare(self) -> set[str]:
@@ -366,3 +372,12 @@ class Writer:
                 path = ("[…]" if key is ... else f".{key}" if is_attribute else f"[{key!r:.40}]") + path
             item, number = parent, self._parents[number]
         return self._name + path
+
+
+def reason_of(error: Exception) -> str:
+    """Says why a value could not be read."""
+    if isinstance(error, ValueError | RecursionError):
+        return str(error)
+    if type(error) is RuntimeError:  # a container has changed between two steps
+        return f"{error}. If a query has changed the state, make it a command"
+    return f"reading it raised {error!r}"

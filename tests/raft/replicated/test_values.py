@@ -2,7 +2,7 @@
 
 from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import suppress
-from dataclasses import make_dataclass
+from dataclasses import dataclass, field, make_dataclass
 from os import environ
 from random import Random
 
@@ -108,3 +108,42 @@ def test_a_new_field_gets_its_default_and_stops_an_older_reader_once_it_is_used(
     assert Values([old]).decode(VALUES.encode([Box(1)], "x")) == [old(1)]
     with pytest.raises(Outdated, match=r"Box\.tags"):
         Values([old]).decode(VALUES.encode([Box(1), Box(2, ["new"])], "x"))
+
+
+def test_a_field_that_is_a_property_without_a_setter_comes_back():
+    cls = make_dataclass("Square", ["side", ("area", int, field(init=False))])
+    cls.area = property(lambda self: self.side**2)
+    values = Values([cls])
+    assert values.decode(values.encode([cls(3)], "x"))[0].area == 9
+
+
+def test_an_argument_that_no_replica_could_read_is_refused():
+    class Hashed:
+        __slots__ = ("known",)
+
+    @dataclass(frozen=True)
+    class Key(Hashed):
+        name: str
+
+        def __post_init__(self):
+            object.__setattr__(self, "known", hash(self.name))
+
+        def __hash__(self):
+            return self.known
+
+    with pytest.raises(Unstorable, match="cannot be read back"):
+        Values([Key]).encode([{Key("a"): 1}], "x", is_for_all=True)
+
+
+def test_whatever_fails_while_a_value_is_read_is_a_refusal():
+    """Any other error would end each replica, and again at each start."""
+    key = make_dataclass("Key", ["parts"], frozen=True, namespace={"__hash__": lambda self: self.parts[0]})
+    mean = make_dataclass("Mean", ["count", ("value", float, field(init=False))])
+    mean.value = property(lambda self: 1 / self.count)
+    values, keyed = Values([key, mean]), {key(parts := [1]): 1}
+    parts.clear()
+    for value, text in (keyed, "IndexError"), (mean(0), "ZeroDivisionError"), ({10**5000: ...}, "ellipsis"):
+        with pytest.raises(Unstorable, match=text):
+            values.encode([value], "x")
+    with pytest.raises(Unstorable, match="ZeroDivisionError"):
+        list(values.scan([mean(0)], "x"))
