@@ -84,8 +84,11 @@ class AuditedMachine(ObjectMachine):
 
     def _compare(self, index: int, body: bytes, marks: dict[str, int | None]) -> None:
         _, known = self._ledger.setdefault(index, (body, {}))
+        cls = type(self.state)
+        # Another release may have another first state, which a snapshot replaces.
+        scope = self._shape if index else f"{cls.__module__}:{cls.__qualname__}"
         for what, mark in marks.items():
-            if known.setdefault(f"{self._shape} {what}", mark) != mark:
+            if known.setdefault(f"{scope} {what}", mark) != mark:
                 raise NotDeterministic(
                     f"after {self._name(body)}, {what} differs between replicas. Use no clock, random "
                     "number, hash(), order of a set or object outside `self`: pass such values in. Another "

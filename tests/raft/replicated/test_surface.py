@@ -111,6 +111,23 @@ def test_a_rehearsal_takes_changed_commands_after_a_stop_of_all():
         assert world.at("n2").state() == {0: "x", 1: "X", 2: "x"}
 
 
+def test_a_rehearsal_takes_another_first_value_after_a_stop_of_all():
+    class Empty(Seats):
+        """In this module, so that both releases know the same types."""
+
+    class Reserved(Seats):
+        def __init__(self):
+            self.sold = {"1A": "crew"}
+
+    world = Rehearsal(Empty, seed=1)
+    world.at("n1").sell("2B", "x")
+    for name in list(world.replicas):
+        world.stop(name)
+    for name in world.members:
+        world.start(name, Reserved)
+    assert world.at("n2").state() == {"2B": "x"}
+
+
 @pytest.mark.parametrize("program", [Lenient, Shouting])
 def test_a_rehearsal_finds_a_changed_command_in_a_rolling_upgrade(program):
     with pytest.raises(NotDeterministic), Rehearsal(Seats, seed=1) as world:
