@@ -76,6 +76,7 @@ class GuardedApplier(ReplicaApplier):
         self._stops: deque[Index] = deque()  # the COMPARE entries of the message that is being applied
         self._last_piece: tuple[Index, list[bytes | None]] = 0, []  # to name the command of an objection
         self._loaded_index: Index = 0  # of the snapshot at the start
+        self._replay_index: Index = 0  # the log ended here at the start
         self._snapshot_pace = SnapshotPace()
         self._owes_snapshot = False
         self._wish = SnapshotWish(False, False, 0)
@@ -86,7 +87,7 @@ class GuardedApplier(ReplicaApplier):
 
     def load(self, storage: Storage, recovered: Recovered) -> None:
         super().load(storage, recovered)
-        self._loaded_index = self.applied_index
+        self._loaded_index, self._replay_index = self.applied_index, recovered.last_index
         self._journal.fit(self.applied_index, recovered.last_index)
         starts = storage.starts() if isinstance(storage, WriteAheadLog) else []
         self._point = StartingPoint(self._journal, starts, self.applied_index)
@@ -94,8 +95,6 @@ class GuardedApplier(ReplicaApplier):
 
     def on_start(self) -> None:
         own = self._journal.record.since(self.applied_index + 1)
-        if own.fingerprint is not None and own.fingerprint.at <= self.applied_index:
-            own.fingerprint = None  # nothing is replayed up to there
         self._probation = Probation(self.node, own, self.applied_index, self._patience_seconds)
         super().on_start()
 
@@ -152,8 +151,9 @@ class GuardedApplier(ReplicaApplier):
             self._sync_at = now + SYNC_SECONDS
             self._journal.sync()
         if now >= self._alarm_at and self._doubt is not None:
-            self._alarm_at, remedy = now + DOUBT_ALARM_SECONDS, "start a quorum, with Assent 0.7 or later"
-            reason = f"{self._doubt.command} ran out of memory or stack here. The others have not said theirs"
+            self._alarm_at = now + DOUBT_ALARM_SECONDS
+            reason = f"{self._doubt.command} ran out of memory or stack here. No majority has told its result"
+            remedy = "start all replicas, with Assent 0.7 or later. If they run already, renew this one"
             log.error("event=outcome_in_doubt reason=%r remedy=%r", reason, remedy)
         super()._tick()
 
@@ -207,6 +207,8 @@ class GuardedApplier(ReplicaApplier):
             self._snapshot_pace.replay_seconds += self.now() - began_at
             if any(answers):
                 self._comparison.note_commands()
+                if self._probation is not None:
+                    self._probation.unchanged = None
             if marks[-1] == SHORTAGE:
                 marks.pop()
                 self._begin_doubt(first_index + len(marks), bodies[len(marks)], answers.pop())
@@ -218,7 +220,8 @@ class GuardedApplier(ReplicaApplier):
         return answers
 
     def _begin_doubt(self, index: Index, body: bytes | None, answer: bytes | None) -> None:
-        doubt = self._doubt = Doubt(self.node, index, self._guarded.describe(body or b""), answer)
+        command = self._guarded.describe(body or b"")
+        doubt = self._doubt = Doubt(self.node, index, command, answer, is_replay=index <= self._replay_index)
         self._alarm_at = self.now() + DOUBT_ALARM_SECONDS
         if self._probation is not None and self._probation.has_recorded(index):
             doubt.is_settled = True  # the probation judges it, as any outcome
@@ -428,6 +431,7 @@ class GuardedApplier(ReplicaApplier):
         self._snapshot_pace.replay_seconds = 0.0
         if self._probation is not None:
             self._probation.fresh.put(index + 1, b"")
+            self._probation.unchanged = None
         self._journal.note(index)  # the log before it is gone, so there is no way back
         super()._note_restored(index)
 

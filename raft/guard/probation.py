@@ -38,6 +38,10 @@ class Probation:
     def __init__(self, node_id: NodeId, own: Record, start_index: Index, patience_seconds: float) -> None:
         self.fresh = Record(start_index + 1)  # what this run has seen
         self.fingerprint: Fingerprint | None = None  # likewise
+        self.unchanged: Fingerprint | None = None  # the last run's, while the state is still the one it had
+        if own.fingerprint is not None and own.fingerprint.at <= start_index:  # no replay gets there
+            self.unchanged = own.fingerprint if own.fingerprint.at == start_index else None
+            own.fingerprint = None
         self._node_id = node_id
         self._records = {node_id: own}
         self._expected: set[NodeId] = set()
@@ -102,7 +106,10 @@ class Probation:
             known = {node_id: record.fingerprint for node_id, record in self._records.items()}
             comparable = {node_id: each for node_id, each in known.items() if each and each[:2] == own[:2]}
             if witnesses := _against(own, comparable):
-                return Objection(own.at, witnesses, own.value, comparable[min(witnesses)].value)
+                theirs = comparable[min(witnesses)]
+                # If the last run agrees with them, the state only looks different to this program.
+                if self.unchanged is None or self.unchanged._replace(at=own.at) != theirs:
+                    return Objection(own.at, witnesses, own.value, theirs.value)
         return None
 
     def has_recorded(self, index: Index) -> bool:

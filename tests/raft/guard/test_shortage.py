@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raft import Expired, OutcomeUnknown, Replicated, command, query
+from raft.guard.snapshot_pace import SnapshotPace
 from raft.replicated.machine import ObjectMachine
 from tests.raft.guard.world import NAMES, REFUSES, World
 
@@ -118,3 +119,21 @@ def test_no_exception_leaves_a_command(is_touchy, error):
     except BaseException as raised:
         kind = type(raised)
     assert kind is error
+
+
+def test_a_replay_goes_on_if_no_other_replica_can_know_its_outcome(tmp_path, monkeypatch):
+    """As after release 0.6, which has no journal, and takes a RecursionError for a plain outcome."""
+    monkeypatch.setattr(SnapshotPace, "is_wanted", lambda _: False)
+    with World(tmp_path, Halls) as world:
+        with pytest.raises(RecursionError):
+            world.at("n1").descend()
+        world.at("n1").open(1)
+        world.states()
+        world.snapshot("n2")
+        world.snapshot("n3")
+        for name in NAMES:
+            world.crash(name)
+            (tmp_path / name / "outcomes").unlink()
+        for name in NAMES:
+            world.start(name)
+        assert world.states() == [[1]] * 3

@@ -51,6 +51,26 @@ def test_a_replay_that_differs_serves_nobody_and_the_old_program_does(tmp_path, 
         assert world.states() == [SOLD] * size
 
 
+class Noting(Seats):
+    def written(self, buyer):
+        self.last = buyer
+        return buyer
+
+
+class Declaring(Noting):
+    def __init__(self):
+        super().__init__()
+        self.last = None
+
+
+@pytest.mark.parametrize("names", [NAMES, NAMES[::-1]])
+def test_after_a_clean_stop_an_equal_state_may_look_different(tmp_path, names):
+    with World(tmp_path, Noting) as world:
+        sell(world)
+        world.restart(*names, program=Declaring)
+        assert world.states() == [SOLD] * 3
+
+
 def test_without_the_journals_a_replay_is_accepted(world):
     sell(world)
     for name in NAMES:
