@@ -21,7 +21,7 @@ from random import Random
 from typing import Any
 from weakref import WeakSet
 
-from actors import Clock, SystemClock, Transport
+from actors import Clock, SystemClock, Transport, ZeroMqTransport
 from actors.own_port import drop_inherited, with_scheme, without_wildcard
 from actors.shared_key import SharedKey, make_key_file
 from raft.actor_messages import ChangeConfiguration, Reason
@@ -95,7 +95,8 @@ class Replica(CommandApi, OperatorApi):
         if node_id not in members:
             raise BadArgument(f"{node_id!r} is not among the members {sorted(members)}: use one of them")
         check_names(members)
-        members = {name: with_scheme(address) for name, address in members.items()}
+        self._is_zeromq = transport is None or isinstance(transport, ZeroMqTransport)
+        members = {name: self._endpoint_of(address) for name, address in members.items()}
         if keys is not None and transport is not None:
             raise ValueError("`keys` cannot encrypt a transport of your own: leave one of the two out")
         key = None if keys is None else SharedKey(keys)
@@ -114,12 +115,16 @@ class Replica(CommandApi, OperatorApi):
         self._changed = threading.Condition(self._lock)  # the role, or _is_over
         self._thread: threading.Thread | None = None
         self._is_stopping = False
-        surroundings = listen and with_scheme(listen), key, self.settings, self._clock, rng or Random()
+        surroundings = listen and self._endpoint_of(listen), key, self.settings, self._clock, rng or Random()
         plan = Plan(node_id, machine, members, joins, forwards, *surroundings, self._callbacks())
         self._parts = Assembly(plan, storage, transport)
         self._system, self._configuration = self._parts.system, self._parts.founded
         if self._parts.port:
             _lost_in_a_fork.add(self)
+
+    def _endpoint_of(self, address: str) -> str:
+        """Only ZeroMQ needs a scheme. Another transport gets each address as the program gave it."""
+        return with_scheme(address) if self._is_zeromq else address
 
     def _callbacks(self) -> dict[str, Callable[..., None]]:
         return {
@@ -384,14 +389,14 @@ def recover(directory: Path | str, members: Mapping[NodeId, str]) -> None:
     a wrong state is not. Raises StorageError. After an interruption, call it again.
     """
     check_names(members, members)
-    members = {node_id: with_scheme(address) for node_id, address in members.items()}
-    members = {node_id: without_wildcard(endpoint, members.values()) for node_id, endpoint in members.items()}
+    endpoints = {node_id: with_scheme(address) for node_id, address in members.items()}
+    endpoints = {node_id: without_wildcard(each, endpoints.values()) for node_id, each in endpoints.items()}
     journal = Journal(Path(directory), OsFiles())
     journal.read()
     if journal.skipped_index:
         found, remedy = "a majority had another state", "Recover the directory of another replica."
         raise WrongDirectory(Path(directory), "fence", expected="none", found=found, remedy=remedy)
-    refound(Path(directory), members, OsFiles())
+    refound(Path(directory), endpoints, OsFiles(), as_given=members)
 
 
 def _after_fork() -> None:

@@ -46,14 +46,14 @@ CAUSES: Final = {
         protocol.OUTCOME_UNKNOWN, "leadership was lost before the outcome was known"
     ),
 }
-# Without users, a command with a user tag is malformed. But a node that has just started may not know of the
-# users yet, so this is no final refusal.
 SEVERAL_IN_ENVELOPE: Final = Cause(
     protocol.BAD_FRAME, "a request with an envelope, as from a REQ socket, has one body: send them one by one"
 )
 CHOSEN_ROUTING_ID: Final = protocol.encode_refused(
     0, 1, protocol.BAD_FRAME, "an encrypted node serves no socket with a routing id: let ZeroMQ choose it"
 )
+# Without users, a command with a user tag is malformed. But a node that has just started may not know of the
+# users yet, so this is no final refusal.
 NO_USERS: Final = Cause(protocol.OVERLOADED, "this node does not know the users yet")
 FOR_ROOT: Final = "only root may form a cluster"
 WRITE_TIMED_OUT: Final = Cause(protocol.OUTCOME_UNKNOWN, "the deadline passed before the outcome was known")

@@ -15,6 +15,7 @@ from collections.abc import Collection, Mapping
 from contextlib import closing
 from pathlib import Path
 
+from raft.core.configuration_history import recovered_history
 from raft.core.entries import EntryBatch, EntryKind, HardState
 from raft.core.membership import RECOVERED, Configuration
 from raft.core.ready import Right
@@ -29,13 +30,18 @@ _SLICE_BYTES = 1 << 20
 _TAKE_ANOTHER = "Recover the directory of another replica."
 
 
-def refound(path: Path, members: Mapping[str, str], files: Files) -> None:
-    """See raft.replica.recover()."""
+def refound(
+    path: Path, members: Mapping[str, str], files: Files, *, as_given: Mapping[str, str] | None = None
+) -> None:
+    """See raft.replica.recover(). `members` has endpoints of ZeroMQ.
+
+    A replica whose logged address has no scheme uses another transport, and gets the addresses `as_given`.
+    """
     cluster_id, node_id = read_identity(path, files)
     if node_id not in members:
         raise ValueError(f"{path} belongs to {node_id}: add that name to the members {sorted(members)}")
     with closing(_Survivor(path, cluster_id, node_id, files)) as survivor:
-        survivor.refound(members)
+        survivor.refound(members, as_given or members)
 
 
 class _Survivor(DataDirectory):
@@ -54,23 +60,29 @@ class _Survivor(DataDirectory):
                 path, LOG_NAME, expected="a directory", found="a link or mount", remedy=remedy
             )
 
-    def refound(self, members: Mapping[str, str]) -> None:
+    def refound(self, members: Mapping[str, str], as_given: Mapping[str, str]) -> None:
         if RECOVERING_NAME in self._names():
             self._exchange()  # and then once more, because the members may differ this time
+        self._copy_log(members, as_given)
+        self._rename(_DRAFT_NAME, RECOVERING_NAME)
+        self._exchange()
+
+    def _first_configuration(self, members: Mapping[str, str]) -> bytes:
         own, storage_id = self.identity.node_id, int(self.founding.storage_id or "0", 16)
         others = members.keys() - {own}
         first = Configuration([own], others, addresses=members, incoming=others)
         first = first.with_storage_ids({own: storage_id} if storage_id else {})
-        self._copy_log(first.founded(RECOVERED + os.urandom(4).hex()).encode())
-        self._rename(_DRAFT_NAME, RECOVERING_NAME)
-        self._exchange()
+        return first.founded(RECOVERED + os.urandom(4).hex()).encode()
 
-    def _copy_log(self, configuration: bytes) -> None:
+    def _copy_log(self, members: Mapping[str, str], as_given: Mapping[str, str]) -> None:
         draft, files = self.path / _DRAFT_NAME, self._files
         with closing(self.open_log()) as old:
             found = old.load()
             if not found.last_index:
                 raise WrongDirectory(self.path, "log", expected="entries", found=None, remedy=_TAKE_ANOTHER)
+            former = recovered_history(Configuration(), found).in_force.addresses
+            is_zeromq = "://" in former.get(self.identity.node_id, "://")
+            configuration = self._first_configuration(members if is_zeromq else as_given)
             for name in names_in(self._disk, draft):
                 self._disk.call(draft / name, files.unlink, draft / name)
             WriteAheadLog.create(draft, files, self.identity)

@@ -11,7 +11,7 @@ from itertools import count
 from typing import Any
 
 from actors import EndpointUnusable
-from actors.own_port import with_scheme, without_wildcard
+from actors.own_port import without_wildcard
 from raft.actor_messages import ChangeConfiguration, QueryStatus, TransferLeadership
 from raft.changes import Verb, check_names
 from raft.core.entries import NodeId
@@ -72,7 +72,7 @@ class OperatorApi(ABC):
         peer endpoints. The leader refuses a change if it does not hear a majority of the new voters, unless
         `force` is set. Raises ConfigurationRefused at once for an invalid name or address.
         """
-        addresses = {node: with_scheme(address) for node, address in (addresses or {}).items()}
+        addresses = {node: self._endpoint_of(address) for node, address in (addresses or {}).items()}
         check_names(nodes, addresses)
         peers = {**self.members.addresses, **addresses}.values()
         try:
@@ -108,6 +108,9 @@ class OperatorApi(ABC):
 
     @abstractmethod
     def wait_for(self, errand: Errand) -> Any: ...
+
+    @abstractmethod
+    def _endpoint_of(self, address: str) -> str: ...
 
     @abstractmethod
     def _latch(self) -> object: ...

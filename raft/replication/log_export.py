@@ -36,7 +36,8 @@ class LogExports:
         self._core = core
         self._bodies = bodies
         self._readers: dict[bytes, _Reader] = {}  # the one that was heard last is last
-        self._complete_at: dict[bytes, float] = {}  # in the same order; it outlives a place among those
+        # When each copy was last complete, in the same order. It stays when its reader leaves `_readers`.
+        self._complete_at: dict[bytes, float] = {}
 
     def read(self, message: ReadEntries, now: float) -> EntriesData:
         self._note(message, now)

@@ -213,3 +213,30 @@ def test_a_failed_replica_tells_its_callers_why(site):
 def test_an_error_has_a_text_beside_its_arguments(kind, arguments, words):
     assert words in str(kind(*arguments))
     assert kind(*arguments).args == arguments
+
+
+def test_a_transport_of_the_program_gets_each_address_as_it_was_given(tmp_path):
+    def start():
+        transport = MemoryNetwork().transport()
+        members = {"n1": "rack:1"}
+        replica = raft.Replica("n1", Adder(), members=members, storage=tmp_path, transport=transport)
+        return replica, transport
+
+    replica, transport = start()
+    with replica:
+        assert transport.endpoint("peer") == "rack:1"
+        replica.wait_for_leader(30)
+        members = change(replica, Verb.ADD_LEARNER, "n2", addresses={"n2": "rack:2"})
+        assert members.addresses == {"n1": "rack:1", "n2": "rack:2"}
+    raft.recover(tmp_path, {"n1": "rack:1", "n3": "rack:3"})
+    with start()[0] as replica:
+        replica.wait_for_leader(30)
+        assert replica.members.addresses == {"n1": "rack:1", "n3": "rack:3"}
+
+
+def test_a_recovery_takes_host_and_port_for_an_endpoint(site):
+    assert add(site.start("n1"), 1) == 1
+    site.close()
+    raft.recover(site.path / "n1", {"n1": site.at["n1"].removeprefix("tcp://")})
+    replica = site.start("n1")
+    assert (add(replica, 1), replica.members.addresses) == (2, site.members("n1"))

@@ -113,9 +113,8 @@ class LeaseKeeper(Keeper):
             self._given_up.add(lease, grant)
             if not self._is_clearing:
                 thread = threading.Thread(target=self._clear_away, name="assent-client-clearing", daemon=True)
-                with suppress(
-                    RuntimeError
-                ):  # the next lease that is given up tries again, and so does close()
+                # If no thread starts, the next lease that is given up tries again, and so does close().
+                with suppress(RuntimeError):
                     thread.start()
                     self._is_clearing = True
 
