@@ -18,7 +18,9 @@ TOOLS  := build cosmic-ray pre-commit twine uv
 BIOME  := 2.6.9
 NPM    ?= $(shell command -v npm)
 HELM   ?= $(VENV)/helm/bin/helm
-WORKERS ?= 2
+# One for each core. Beyond eight, the tests gain little and need much memory.
+WORKERS ?= $(shell $(PYTHON) -c 'import os; cores = getattr(os, "sched_getaffinity", lambda _: range(os.cpu_count())); \
+  print(min(len(cores(0)), 8))')
 SEEDS  ?= 100
 FIRST  ?= 1
 SECONDS ?= 30
@@ -32,7 +34,7 @@ PAGES  := README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs bench/
 define HELP
 make run       three nodes on this machine until Ctrl-C, with their data in ./data/;
                clients at ports 7001 to 7003, etcd clients at 2379, 22379 and 32379
-make test      lint, types and the quick tests; about five minutes
+make test      lint, types and the quick tests, on up to eight cores; [WORKERS=N]
 make full      the documentation, and all tests that `make test` leaves out
 make lint      check Python with ruff and, if npm is installed, JavaScript with Biome
 make fix       let ruff correct and format the source

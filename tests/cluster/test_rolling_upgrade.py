@@ -89,7 +89,6 @@ def finish(process: subprocess.Popen[str]) -> dict[str, Any]:
     return found
 
 
-@pytest.mark.smoke
 def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_notice_nothing(
     tmp_path: Path,
 ) -> None:

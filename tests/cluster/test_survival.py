@@ -28,10 +28,10 @@ def test_put_get_and_watch_work_on_each_node(tmp_path: Path) -> None:
             assert client.prefix("/app/").count == 3
 
 
-@pytest.mark.smoke
-def test_all_nodes_killed_and_started_again_have_every_acknowledged_put(tmp_path: Path) -> None:
+@pytest.mark.parametrize("lives", [pytest.param(1, marks=pytest.mark.smoke), 3])
+def test_all_nodes_killed_and_started_again_have_every_acknowledged_put(tmp_path: Path, lives: int) -> None:
     with ProcessCluster(tmp_path) as cluster:
-        for life in range(3):
+        for life in range(lives):
             with Client(cluster.endpoints, timeout_seconds=10) as client:
                 for number in range(100):
                     client.put(f"/life/{life}/{number}", str(number))

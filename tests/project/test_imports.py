@@ -466,9 +466,8 @@ def _is_of_the_system(node: ast.AST) -> bool:
     return False
 
 
-@pytest.mark.parametrize("path", python_files(*PACKAGES), ids=str)
-def test_every_file_keeps_to_its_room(path):
-    assert breaches(path, source(path)) == []
+def test_every_file_keeps_to_its_room():
+    assert [breach for path in python_files(*PACKAGES) for breach in breaches(path, source(path))] == []
 
 
 def test_every_row_of_the_table_has_files():

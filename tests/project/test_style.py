@@ -39,8 +39,9 @@ def broken_rules(path: Path, code: str) -> Iterator[str]:
     tree = ast.parse(code)
     if not ast.get_docstring(tree):
         yield f"{path}:1: no module docstring"
+    in_test = path.parts[0] == "tests"
     for node in ast.walk(tree):
-        for rule in _broken_by(node, in_test=path.parts[0] == "tests"):
+        for rule in _broken_by(node, in_test=in_test):
             yield f"{path}:{getattr(node, 'lineno', 0)}: {rule}"
 
 
@@ -77,8 +78,11 @@ def _top(module: str) -> str:
     return module.partition(".")[0]
 
 
-@pytest.mark.parametrize("path", FILES, ids=str)
-def test_every_file_keeps_the_rules(path: Path) -> None:
+def test_every_file_keeps_the_rules() -> None:
+    assert [rule for path in FILES for rule in broken_rules(path, _without_exceptions(path))] == []
+
+
+def _without_exceptions(path: Path) -> str:
     code = source(path)
     if path == Path("assentd/__init__.py"):  # it hands on these names, and would need a second list of them
         code = re.sub(r"from (kvstore\.(?:client|recipes)) import \*", r"import \1", code)
@@ -86,7 +90,7 @@ def test_every_file_keeps_the_rules(path: Path) -> None:
         code = code.replace("import pickle\n", "\n")
     if path == Path("kvstore/protocol/__init__.py"):  # the same holds for the numbers of the protocol
         code = code.replace("from kvstore.protocol_codes import *", "import kvstore.protocol_codes")
-    assert list(broken_rules(path, code)) == []
+    return code
 
 
 @pytest.mark.parametrize(
@@ -116,12 +120,14 @@ def test_a_file_at_the_limits_keeps_the_rules() -> None:
     assert list(broken_rules(Path("raft/example.py"), code)) == []
 
 
-@pytest.mark.parametrize("path", text_files(), ids=str)
-def test_no_text_is_unfinished_or_tied_to_one_machine(path: Path) -> None:
-    for number, line in enumerate(source(path).splitlines(), start=1):
-        assert not UNFINISHED.search(line), f"{path}:{number}: {line.strip()}"
-        assert not MACHINE_PATH.search(line), f"{path}:{number}: {line.strip()}"
-        assert not FOREIGN_CODE.search(line), f"{path}:{number}: {line.strip()}"
+def test_no_text_is_unfinished_or_tied_to_one_machine() -> None:
+    found = [
+        f"{path}:{number}: {line.strip()}"
+        for path in text_files()
+        for number, line in enumerate(source(path).splitlines(), start=1)
+        if UNFINISHED.search(line) or MACHINE_PATH.search(line) or FOREIGN_CODE.search(line)
+    ]
+    assert found == []
 
 
 def test_unfinished_text_and_machine_paths_are_seen() -> None:

@@ -80,6 +80,7 @@ def test_what_a_run_bounds_is_as_it_was_afterwards() -> None:
     assert before == (streams.PAUSE_SECONDS_PER_SUBSCRIBER, watch.MAX_BATCHES)
 
 
+@pytest.mark.full
 def test_a_campaign_may_be_of_one_shape() -> None:
     outcomes: list[Outcome] = []
     campaign = Campaign(SEED, 1, SECONDS, 1, "peaceful")

@@ -1,7 +1,7 @@
 """Two hundred seeds of the simulator: nothing wrong may happen, and all that is right must, after healing.
 
 A seed that fails names the command that replays it with its trace. In groups, which run beside each other.
-`make test` has the first group.
+`make test` has only the first few seeds.
 """
 
 from __future__ import annotations
@@ -18,7 +18,13 @@ SECONDS = 3.0
 RARE = 20
 
 
-@pytest.mark.parametrize("group", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, GROUPS))])
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_a_seed_passes(seed: int) -> None:
+    assert len(passed([seed], SECONDS)) == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("group", range(GROUPS))
 def test_seeds_pass(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP
     outcomes = passed(range(first, first + SEEDS_PER_GROUP), SECONDS)

@@ -25,6 +25,7 @@ from kvstore.watch.hub import WatchHub
 from raft.core.entries import EntryBatch
 from raft.state_machine import restore_all
 from tests.harness.bodies import raise_revision_body
+from tests.harness.draws import draws
 from tests.kvstore.archive.world import HOUR, World, records
 
 
@@ -39,7 +40,7 @@ def busy_world(seed=0):
     return world
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", draws(range(2)))
 @pytest.mark.parametrize("near", [1, stops.NEAR_REVISIONS])
 def test_every_revision_and_time_is_the_store_as_it_was(seed, near, monkeypatch):
     monkeypatch.setattr(stops, "NEAR_REVISIONS", near)  # with 1, long steps pass the revision

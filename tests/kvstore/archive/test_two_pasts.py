@@ -12,6 +12,7 @@ from kvstore.archive.lineage import Lineage
 from kvstore.archive.log_file import decode_log_file, encode_log_file
 from kvstore.archive.storage import scratch_file
 from kvstore.errors import AssentError
+from tests.harness.draws import draws
 from tests.kvstore.archive.world import HOUR, World, records
 
 
@@ -144,7 +145,7 @@ def test_two_pasts_that_an_earlier_version_has_merged_into_one_file_are_found():
     check_is_forked(original, revision)
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", draws(range(30)))
 def test_whatever_two_archivers_do_the_newest_moment_is_of_one_past(seed):
     worlds, choose, pasts = original_and_copy(seed), random.Random(seed), set()
     running = {*worlds}

@@ -16,6 +16,7 @@ from kvstore.archive.restore import store_at
 from kvstore.archive.storage import ABANDONED_SECONDS, Directory, read_catalog
 from kvstore.archive.succession import ClusterFolder
 from kvstore.errors import DeadlineExceeded, NoLeader
+from tests.harness.draws import draws
 from tests.harness.waiting import wait_for
 from tests.kvstore.archive.world import BEGAN_MS, HOUR, World, records
 
@@ -30,7 +31,7 @@ def check_all_that_is_listed(world):
     assert store_at(replay, None).machine.digest() == world.machine.digest()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", draws(range(4)))
 def test_two_archivers_that_are_killed_at_any_write_leave_one_unbroken_span(seed):
     world = World(seed=seed, span_seconds=3 * HOUR)
     rivals = [world.start(), world.start()]

@@ -19,6 +19,7 @@ from kvstore.etcd.proto.messages import (
     WatchRequest,
 )
 from kvstore.etcd.services import watch
+from tests.harness.draws import draws
 from tests.kvstore.etcd.called_proxy import with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 from tests.kvstore.etcd.watch_calls import created, put, revisions_until, shown
@@ -47,7 +48,7 @@ def test_a_short_watch_needs_no_stream_of_its_own():
     with_proxy(scenario)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", draws(range(3)))
 def test_each_watch_gets_each_revision_once_whatever_becomes_of_the_shared_watch(seed, monkeypatch):
     monkeypatch.setattr(feeds, "BARRED_SECONDS", 0.0)
 

@@ -11,6 +11,7 @@ from kvstore.gateway import relay
 from kvstore.node import watch_channels
 from kvstore.protocol import Refusal, Results, channels
 from kvstore.protocol.watch import NO_EPOCH, decode_stream_message, stream_topic
+from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
 
 TOPIC = stream_topic(b"/a", b"")
@@ -197,7 +198,7 @@ def test_beyond_the_most_channels_a_stream_is_refused(desk, monkeypatch):
     assert decode_stream_message(*parts[1:])[0].epoch == NO_EPOCH
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", draws(range(4)))
 def test_nodes_outlive_any_frames_of_channels_and_any_losses(seed):
     desk, chance = Desk(seed), Random(seed)
     desk.loses = lambda frame: between_gateways(frame) and chance.random() < 0.05

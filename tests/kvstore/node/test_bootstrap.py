@@ -16,13 +16,15 @@ from kvstore.node import find_own_cluster
 from kvstore.node.config.settings import NodeSettings, load_settings
 from kvstore.node.find_own_cluster import open_directory
 from kvstore.node.seeded.run_loop import RunLoop
+from kvstore.testing.ports import free_ports
 from raft.core.entries import EntryBatch, EntryKind, HardState
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory, Founding, read_founding
 from raft.disk.file_system import OsFiles
 from raft.storage import DamagedIdentity, StorageFailed
 
-MEMBERS = {"n1": "tcp://127.0.0.1:7101", "n2": "tcp://127.0.0.1:7102"}
+# A node tries its peer endpoint before it makes a directory, so that one must be free.
+MEMBERS = {"n1": f"tcp://127.0.0.1:{free_ports(1)[0]}", "n2": "tcp://127.0.0.1:7102"}
 STORAGE = "0011223344556677"
 
 

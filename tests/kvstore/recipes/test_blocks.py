@@ -16,6 +16,7 @@ import pytest
 from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
 from kvstore.client.locks import guess
 from kvstore.recipes import Barrier, DoubleBarrier, Partitioner, Party, Queue, ReadLock, Semaphore, WriteLock
+from tests.harness.draws import draws
 from tests.kvstore.recipes.faces import WAIT_SECONDS
 
 # How to make one object that all requests share, and how many it lets in.
@@ -102,7 +103,7 @@ def end_in_child(ends):
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", draws(SEEDS))
 @pytest.mark.parametrize("kind", SHARED)
 def test_blocks_of_threads(client, kind, seed):
     rng, (make, most) = Random(f"{kind} {seed}"), SHARED[kind]
@@ -183,7 +184,7 @@ async def async_begin(shared, way):
     return await entered, cancel
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", draws(SEEDS))
 @pytest.mark.parametrize("kind", SHARED)
 def test_blocks_of_tasks(cluster, kind, seed):
     async def main(client):

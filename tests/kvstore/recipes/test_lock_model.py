@@ -12,6 +12,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
 from kvstore.recipes import Semaphore
+from tests.harness.draws import draws
 from tests.kvstore.recipes.faces import WAIT_SECONDS
 
 SEEDS = range(int(os.environ.get("ASSENT_BLOCK_SEEDS", 4)))
@@ -112,7 +113,7 @@ def outcome_of(callers, *job):
         return type(error)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", draws(SEEDS))
 @pytest.mark.parametrize("size", [1, 2], ids=["lock", "semaphore"])
 @pytest.mark.parametrize("reentrant", [False, True])
 @pytest.mark.parametrize("face", [Threads, Tasks])

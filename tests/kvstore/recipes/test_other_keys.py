@@ -20,6 +20,7 @@ from kvstore.recipes import (
     Semaphore,
     WriteLock,
 )
+from tests.harness.draws import draws
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
@@ -62,7 +63,7 @@ def test_a_contender_is_named_after_its_own_lease(key, lease, name):
     assert contends(b"/a", KeyValue(key, b"", 1, 1, 1, lease)) == (name == b"/a")
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", draws(range(6)))
 def test_turns_are_those_of_the_contenders_whatever_lies_between_them(seed):
     rng, store, alive = random.Random(seed), Store(), []
     [[_, _, lease, _]] = store.apply(leases.grant_body(0, 0, 0, 10, 0))

@@ -13,6 +13,7 @@ from kvstore.protocol.member_notes import Note, note_of, with_note
 from kvstore.seeds import autopilot, founding
 from kvstore.seeds.hello import Hello, Hold, State, in_order, is_sound
 from raft import Configuration
+from tests.harness.draws import draws
 
 WRITTEN = (
     "tcp://10.0.0.2:7101#note:voters=3,setting=5,own_setting=4,founder=1,"
@@ -54,7 +55,7 @@ def test_a_note_changes_nothing_else_in_an_address(seed):
         assert isinstance(note_of("".join(rng.choice([c, c, c, *"#=,:²"]) for c in noted)), Note)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", draws(range(20)))
 def test_a_hello_with_changed_bytes_is_refused_or_can_be_decided_on(seed):
     rng, codec = Random(seed), make_codec()
     frame = codec.encode_one(HELLO)

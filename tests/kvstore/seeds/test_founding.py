@@ -10,6 +10,7 @@ from kvstore.seeds.founding import Found, Join, Promise, Redraw, View, Wait, dec
 from kvstore.seeds.hello import Hello, Plan, State
 from kvstore.seeds.sources import SourceEnd
 from raft import Configuration
+from tests.harness.draws import draws
 
 NAMES = ("a", "b", "c")
 
@@ -118,7 +119,7 @@ def test_a_ticket_whose_id_has_had_a_vote_is_not_used_again():
     assert decide(view(B, leader._replace(committed=as_learner.encode()))) == Join(9, {})
 
 
-@pytest.mark.parametrize("seed", range(300))
+@pytest.mark.parametrize("seed", draws(range(300)))
 def test_two_clusters_that_share_a_disk_never_both_get_a_majority(seed):
     """Each name has two disks at first, except one. Any node hears any words that were ever said."""
     rng = Random(seed)

@@ -22,6 +22,7 @@ from kvstore.state_machine.lease_expiry import (
 )
 from raft.applier.housekeeping_proposals import Housekeeping
 from raft.state_machine import Housekeeper
+from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.state_machine.lease_keepers import (
     ASK_SECONDS,
@@ -362,7 +363,7 @@ def test_g9_on_whole_nodes_a_lease_ends_by_itself_also_under_another_leader() ->
     assert ask(cluster, bodies.list_body(), is_read=True)[2] == []
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", draws(range(8)))
 def test_g9_a_lease_whose_leader_dies_at_its_last_moment_ends_with_the_next_one(seed: int) -> None:
     """So it is late by the time without a leader: a timeout, which is drawn, and the votes."""
     cluster = MemoryCluster(seed)

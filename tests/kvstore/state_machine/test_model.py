@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.store.store import Store
+from tests.harness.draws import draws
 from tests.kvstore.state_machine.model_kinds import KINDS, NAMES, Pair
 
 MIN_KINDS = 40
@@ -66,7 +67,7 @@ def played(seed: int, length: int) -> tuple[Pair, Counter[str]]:
     return pair, kinds
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", draws(range(4)))
 def test_long_stories_have_the_results_of_a_plain_model_and_meet_everything(seed: int) -> None:
     pair, kinds = played(seed, 3000)
     assert kinds.keys() == KINDS.keys()

@@ -9,6 +9,7 @@ import pytest
 from sortedcontainers import SortedList
 
 from kvstore.store.fast_sorted_inserts import RUN_KEYS, add_keys, extend_in_order, remove_keys
+from tests.harness.draws import draws
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -51,7 +52,7 @@ def test_what_does_not_follow_is_refused() -> None:
             extend_in_order(index, [key])
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", draws(range(10)))
 def test_runs_of_keys_are_added_and_removed_as_the_library_would(seed):
     chance, index, model = Random(seed), SortedList(), set()
     for _ in range(25):

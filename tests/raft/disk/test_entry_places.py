@@ -11,6 +11,7 @@ from raft.disk.file_system import OsFiles
 from raft.disk.segment import Identity, segment_name
 from raft.disk.wal import WriteAheadLog
 from raft.storage import CorruptLog, StorageFailed
+from tests.harness.draws import draws
 
 WHO = Identity("cluster", "n1")
 
@@ -32,7 +33,7 @@ def body(rng):
     return rng.choice([rng.randbytes, bytes])(rng.choice([0, 5, 40, 300, 3000]))
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", draws(range(20)))
 def test_any_range_is_read_as_it_was_written(tmp_path, monkeypatch, seed):
     rng = Random(seed)
     monkeypatch.setattr(entry_places, "PLACE_BYTES", rng.choice([32, 512, 1 << 16]))

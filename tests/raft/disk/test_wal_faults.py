@@ -20,6 +20,7 @@ from raft.disk.durable_end import DURABLE_END_NAME
 from raft.disk.segment import SegmentWriter, decode_segment_header, segment_name
 from raft.disk.wal import WriteAheadLog
 from raft.storage import CorruptLog, StorageFailed
+from tests.harness.draws import draws
 from tests.raft.disk.simulated import PowerLoss, SimulatedDisk
 from tests.raft.disk.wal_life import (
     BIG,
@@ -79,7 +80,7 @@ def test_power_is_lost_before_every_call(survives: str) -> None:
         goes_on(disk, recovered)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", draws(range(3)))
 def test_power_is_lost_again_during_recovery(seed: int) -> None:
     broken_recoveries = 0
     for number in range(CALLS):

@@ -17,6 +17,7 @@ from raft.proposer.commands_in_flight import Command, Stage
 from raft.rehearsal import Rehearsal
 from raft.replica import ReplicaSettings
 from raft.state_machine import Restorer, WholeRestorer
+from tests.harness.draws import draws
 
 ORDER = [Stage.SUBMITTED, Stage.QUEUED, Stage.COMMITTED, Stage.APPLIED]
 # Elections are short, because a disturbance comes every 0.1 s or so.
@@ -130,7 +131,7 @@ class Story:
         return True
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", draws(range(12)))
 def test_every_command_ends_once_and_its_end_is_true(seed: int) -> None:
     story = Story(seed)
     story.unfold()

@@ -15,6 +15,7 @@ from kvstore.cli import cli
 from kvstore.cli.transfer import storing, writing
 from kvstore.client import Client
 from kvstore.errors import PermissionDenied
+from tests.harness.draws import draws
 from tests.kvstore.client.fake_server import FakeCluster
 
 
@@ -93,7 +94,7 @@ def interrupt(_count, _done):
     raise KeyboardInterrupt
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", draws(range(6)))
 def test_drawn_imports_agree_with_the_model(store, tiny, monkeypatch, seed):
     chance, lease = random.Random(seed), store.client.grant_lease(3600).id
     store.client.put("/p2/0", "beside")

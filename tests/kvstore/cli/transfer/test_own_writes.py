@@ -12,6 +12,7 @@ from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.mirror import Mirror, is_parking
 from kvstore.client import Client
 from kvstore.protocol_codes import MAX_PUT_BYTES
+from tests.harness.draws import draws
 from tests.kvstore.cli.transfer.two_stores import Both, gateway, started
 from tests.kvstore.client.fake_server import FakeCluster
 
@@ -131,7 +132,7 @@ class Move:
         assert not self.revoked & set(ours.leases().ids)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", draws(range(12)))
 def test_no_drawn_run_undoes_what_others_have_done(both, monkeypatch, seed):
     random = Random(seed)
     move = Move(both, random)

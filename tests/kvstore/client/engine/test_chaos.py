@@ -14,6 +14,7 @@ from kvstore import errors, protocol
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import delete_call
 from kvstore.protocol import OK, STATUS
+from tests.harness.draws import draws
 from tests.kvstore.client.fake_wire import Desk, Sent
 
 values = st.recursive(
@@ -125,7 +126,7 @@ class Chaos:
         return [OK, self.applied[session_id, sequence], None]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", draws(range(12)))
 def test_every_write_happens_once_or_is_of_unknown_outcome(seed: int) -> None:
     """Random loss of requests, answers and connections, refusals and changes of leader."""
     chaos = Chaos(seed)

@@ -13,6 +13,7 @@ from kvstore.client.engine.watch import ClusterWatch
 from kvstore.client.engine.watches import LEADER_WAIT_SECONDS, MAX_BATCHES, Phase, Watch
 from kvstore.protocol import STALE_READ
 from kvstore.protocol import watch as watch_frames
+from tests.harness.draws import draws
 from tests.kvstore.watch.watch_desk import Frame, WatchDesk
 
 
@@ -484,7 +485,7 @@ def test_cancelling_in_every_phase_leaves_nothing_behind() -> None:
 # ---------------------------------------------------------------- whatever happens
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", draws(range(10)))
 def test_every_revision_comes_once_and_in_order(seed: int) -> None:
     """Random loss of messages and connections, restarts, lag, new epochs, and a moody consumer."""
     chance = random.Random(seed)

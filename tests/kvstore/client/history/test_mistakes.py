@@ -18,6 +18,7 @@ from kvstore.client.history import undo
 from kvstore.client.ops.call import each_call
 from kvstore.state_machine import state_machine
 from kvstore.state_machine.history import reads
+from tests.harness.draws import draws
 from tests.kvstore.client.fake_server import FakeCluster
 
 KEYS = [b"/app/%d" % number for number in range(10)]
@@ -123,7 +124,7 @@ class Story:
         assert named <= self.theirs.keys(), f"keys are left out without a cause after a {self.kind}"
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", draws(range(60)))
 def test_each_key_of_a_mistake_comes_back_or_is_named_and_no_other_change_is_lost(client, seed):
     story = Story(client, seed)
     chance, is_undo = story.chance, story.chance.random() < 0.6

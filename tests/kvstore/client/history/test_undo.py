@@ -14,6 +14,7 @@ from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.history import log, undo
 from kvstore.client.ops.call import each_call
 from kvstore.recipes import Jobs, Queue, Schedule
+from tests.harness.draws import draws
 from tests.kvstore.client.fake_server import FakeCluster
 
 SECONDS = 1_900_000_000
@@ -56,7 +57,7 @@ def write_at_random(client, chance):
     return (client.delete if kind == "delete" else client.delete_tree)(key).revision
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", draws(range(6)))
 def test_a_revert_equals_the_read_at_that_revision_and_an_undo_can_be_undone(client, seed, monkeypatch):
     chance, history = random.Random(seed), client.history
     monkeypatch.setattr(log, "_KEYS_FOR_A_PAGE", chance.choice((1, 32)))

@@ -11,6 +11,7 @@ from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks import queue as lock_queue
 from kvstore.client.steps import Ask, Change
 from kvstore.errors import EmptyKey, Overloaded, TooLarge
+from tests.harness.draws import draws
 from tests.kvstore.client.lock_contenders import NAME, TTL_SECONDS, Contender, Store
 
 CONTENDERS = 100
@@ -33,7 +34,7 @@ def test_the_first_holds_and_each_other_waits_for_the_one_right_before_it() -> N
     assert first.place.token < second.place.token < third.place.token
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", draws(range(5)))
 def test_g13_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order(seed: int) -> None:
     rng = random.Random(seed)
     store = Store()

@@ -12,6 +12,7 @@ from kvstore.etcd.proto.admin import AuthEnableRequest
 from kvstore.etcd.proto.messages import RangeRequest
 from kvstore.etcd.proxy import record
 from kvstore.etcd.services import repeated
+from tests.harness.draws import draws
 from tests.kvstore.etcd.called_proxy import with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 
@@ -49,7 +50,7 @@ def test_only_changed_values_travel_again(monkeypatch):
     with_proxy(scenario)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", draws(range(2)))
 def test_a_repeated_list_is_what_the_store_has(seed, monkeypatch):
     monkeypatch.setattr(repeated, "MAX_RECORDS", 22)
 

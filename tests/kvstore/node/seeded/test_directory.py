@@ -17,6 +17,7 @@ from raft.disk.checksummed_json import encode_fields
 from raft.disk.data_directory import DataDirectory, read_founding
 from raft.disk.file_system import OsFiles
 from raft.storage import DirectoryInUse, UnknownFormat, WrongDirectory
+from tests.harness.draws import draws
 from tests.raft.disk.simulated import PowerLoss, SimulatedDisk
 
 GOLDEN = Path(__file__).parents[3] / "golden" / f"ticket-{FORMAT_VERSION}"
@@ -47,7 +48,7 @@ def test_the_ticket_of_each_version_is_read(tmp_path):
     assert (tmp_path / "ticket").read_bytes() == GOLDEN.read_bytes()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", draws(range(4)))
 def test_a_loss_of_power_at_any_call_loses_no_data_and_uses_the_ticket_once(seed):
     for calls in count():
         disk = SimulatedDisk()

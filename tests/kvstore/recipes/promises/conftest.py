@@ -3,9 +3,10 @@
 import pytest
 
 from tests.harness.client_world import SEEDS, new_world
+from tests.harness.draws import draws
 
 
-@pytest.fixture(params=SEEDS)
+@pytest.fixture(params=draws(SEEDS))
 def world(request):
     with new_world(f"{request.node.name} {request.param}") as world:
         yield world

@@ -20,6 +20,7 @@ from kvstore.recipes import Cache, Settings, cache_proof
 from kvstore.recipes.background_steps import OffLoop
 from kvstore.recipes.settings import InvalidSettings
 from tests.harness.client_world import pass_time
+from tests.harness.draws import draws
 
 NAMES = b"a", b"b", b"c", b"d"
 SETTLING_SECONDS = 20
@@ -143,7 +144,7 @@ def keys_of(model):
 
 
 @pytest.mark.parametrize("kind", ["cache", "settings"])
-@pytest.mark.parametrize("story", range(3))
+@pytest.mark.parametrize("story", draws(range(3)))
 def test_a_copy_is_of_one_history_and_tells_each_change_in_order(world, kind, story):
     store, followers = Store(world), []
     steps = [store.change] * 6 + [store.compact, store.save, store.restart, store.replace]

@@ -1,0 +1,14 @@
+"""Divides the draws of a costly random test between `make test` and `make full`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import ceil
+
+import pytest
+
+
+def draws(seeds: Sequence[object]) -> list[object]:
+    """Parameters of which `make test` runs the first quarter, and `make full` the rest."""
+    quick = ceil(len(seeds) / 4)
+    return [*seeds[:quick], *(pytest.param(seed, marks=pytest.mark.full) for seed in seeds[quick:])]
