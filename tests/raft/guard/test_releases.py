@@ -12,6 +12,7 @@ from random import Random
 import pytest
 
 from raft import Expired
+from tests.harness.draws import draws
 from tests.raft.guard.programs import CHANGING, HARMLESS, Model, Program
 from tests.raft.guard.world import NAMES, REFUSES, World
 
@@ -146,7 +147,7 @@ EVENTS = [
 ]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", draws(SEEDS))
 def test_each_replica_has_the_acknowledged_state_or_refuses(seed, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "drawn_shop", None)
     life = Life(tmp_path, seed)

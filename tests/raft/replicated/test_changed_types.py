@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from raft import Outdated, Unstorable
+from tests.harness.draws import draws
 from tests.raft.replicated.programs import Program
 
 FORMS = {
@@ -57,7 +58,7 @@ def edited(rng):
     return order("id: int", "item: object", form=one), new, name, has_note
 
 
-@pytest.mark.parametrize("seed", range(0, 120, 30))
+@pytest.mark.parametrize("seed", draws(range(0, 120, 30)))
 def test_drawn_edits_fence_nobody_and_roll_back_until_they_are_used(seed):
     for rng in map(Random, range(seed, seed + 30)):
         *sources, name, has_note = edited(rng)
