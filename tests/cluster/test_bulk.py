@@ -85,7 +85,7 @@ def history(endpoint: str, prefix: str, revision: int, count: int) -> None:
             seen += len(batch.events)
 
 
-def test_i14_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path) -> None:
+def test_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path) -> None:
     """Snapshots, deletes, their history for many watchers who come back, and a compaction, in a state of some
     hundred megabytes, while others write: no run of an actor does much, so no heartbeat waits long."""
     with (

@@ -81,7 +81,7 @@ def kill_while_it_receives(cluster: ProcessCluster, name: str, share: float) -> 
     return (wal / "snapshot.tmp").exists()
 
 
-def test_e6_a_receiver_is_killed_many_times_while_it_installs(tmp_path: Path) -> None:
+def test_a_receiver_is_killed_many_times_while_it_installs(tmp_path: Path) -> None:
     """At any chunk. Wherever the kill strikes, the next start is sound."""
     chance = Random(1)
     with (

@@ -22,7 +22,7 @@ def ends_at(client: Client, key: str, deadline: float) -> float:
     raise AssertionError(f"{key} is still there")
 
 
-def test_g9_a_lease_ends_in_time_though_its_leader_was_killed(tmp_path: Path) -> None:
+def test_a_lease_ends_in_time_though_its_leader_was_killed(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster:
         leader = cluster.wait_for_leader()
         with Client(cluster.endpoints, timeout_seconds=10) as client, client.lease(TTL_SECONDS) as kept:

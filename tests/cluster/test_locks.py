@@ -32,7 +32,7 @@ def lock_holder(endpoints: list[str]) -> Iterator[subprocess.Popen[str]]:
         process.communicate()
 
 
-def test_g7_a_holder_that_stood_still_is_kept_out_by_its_token_and_by_nothing_else(tmp_path: Path) -> None:
+def test_a_holder_that_stood_still_is_kept_out_by_its_token_and_by_nothing_else(tmp_path: Path) -> None:
     with (
         ProcessCluster(tmp_path) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,

@@ -17,7 +17,7 @@ def fence_of(cluster: GrowingCluster, name: str) -> dict[str, Any]:
     return (cluster.status(name) or {}).get("fenced") or {}
 
 
-def test_f13_a_node_on_an_old_copy_of_its_directory_fences_itself_and_is_replaced(tmp_path: Path) -> None:
+def test_a_node_on_an_old_copy_of_its_directory_fences_itself_and_is_replaced(tmp_path: Path) -> None:
     with GrowingCluster(tmp_path) as cluster:
         cluster.begin("n1", "n2", "n3")
         leader = cluster.wait_for_leader()

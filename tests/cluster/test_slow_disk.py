@@ -56,7 +56,7 @@ def leader_among(cluster: ProcessCluster, names: list[str], after_term: int) -> 
     return None
 
 
-def test_f14_a_leader_whose_syncs_take_two_seconds_makes_way_once_and_does_no_harm_when_it_wakes(
+def test_a_leader_whose_syncs_take_two_seconds_makes_way_once_and_does_no_harm_when_it_wakes(
     tmp_path: Path,
 ) -> None:
     """Followed for several syncs of the slow disk: no election for each of them, writes go on, what is asked

@@ -75,7 +75,7 @@ def follow(watch: BlockingWatch) -> list[int]:
             return revisions
 
 
-def test_h4_a_watcher_that_is_stopped_costs_its_bound_and_misses_nothing(tmp_path: Path) -> None:
+def test_a_watcher_that_is_stopped_costs_its_bound_and_misses_nothing(tmp_path: Path) -> None:
     """Its queue would take 290 MiB without a bound; 64 MiB is what may wait for it."""
     with ProcessCluster(tmp_path, size=1) as cluster, ThreadPoolExecutor(AT_ONCE + 2) as threads:
         [name] = cluster.names

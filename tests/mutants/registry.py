@@ -4,7 +4,7 @@ A file has one section for each bug:
 
     ## the vote is erased when a leader or candidate steps down
     It stays in its term and votes a second time in it.
-    check: tests/raft/core/test_election.py::test_a4_the_vote_outlives_the_role_within_a_term
+    check: tests/raft/core/test_election.py::test_the_vote_outlives_the_role_within_a_term
     seeds: yes
     file: raft/core/core.py
                  self.term = term

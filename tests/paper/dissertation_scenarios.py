@@ -193,9 +193,9 @@ DISSERTATION = (
         "6.3",
         "sessions: the first result again, windows, expiry",
         (
-            "kvstore/state_machine/test_sessions.py::test_g1_a_repeated_sequence_has_the_first_result",
+            "kvstore/state_machine/test_sessions.py::test_a_repeated_sequence_has_the_first_result",
             "kvstore/state_machine/test_sessions.py::test_beyond_the_window_the_oldest_is_forgotten",
-            "kvstore/state_machine/test_sessions.py::test_g4_an_unknown_session_is_expired_never_a_new_one",
+            "kvstore/state_machine/test_sessions.py::test_an_unknown_session_is_expired_never_a_new_one",
         ),
     ),
     Scenario(

@@ -284,7 +284,7 @@ PAPER = (
         "8",
         "a command that is retried is applied once",
         (
-            f"{TRANSACTIONS}::test_g1_a_compare_and_put_is_done_once_though_its_leader_dies",
+            f"{TRANSACTIONS}::test_a_compare_and_put_is_done_once_though_its_leader_dies",
             "kvstore/client/engine/test_chaos.py::test_every_write_happens_once_or_is_of_unknown_outcome",
         ),
     ),

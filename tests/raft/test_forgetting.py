@@ -41,7 +41,7 @@ def forgetful() -> Core:
     return core
 
 
-def test_f13_a_heartbeat_that_names_more_than_is_here_is_proof_of_what_was_lost() -> None:
+def test_a_heartbeat_that_names_more_than_is_here_is_proof_of_what_was_lost() -> None:
     core = forgetful()
     assert core.has_ready()
     ready = drain(core)
@@ -245,7 +245,7 @@ class OnFiles(Trial):
         assert self.replicas[leader.node_id].is_leader
 
 
-def test_f13_an_old_copy_of_a_directory_is_fenced_for_good_and_replaced(tmp_path: Path) -> None:
+def test_an_old_copy_of_a_directory_is_fenced_for_good_and_replaced(tmp_path: Path) -> None:
     cluster = OnFiles(tmp_path)
     cluster.add_up(10)
     name = cluster.follower().node_id

@@ -93,7 +93,7 @@ def test_a_planted_bug_is_noticed(plant: Plant, words: str, monkeypatch: pytest.
 
 
 @pytest.mark.full
-def test_g9_g10_g11_leases_live_as_long_as_was_promised_and_end_afterwards() -> None:
+def test_leases_live_as_long_as_was_promised_and_end_afterwards() -> None:
     counts = merged(passed(range(30, 38), SECONDS, "leasing"))
     for name in ("lease granted", "lease renewed", "lease revoked", "lease expired", "put with a lease"):
         assert counts[name], name

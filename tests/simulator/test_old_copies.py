@@ -16,7 +16,7 @@ SECONDS = 5.0
 
 @pytest.mark.full
 @pytest.mark.parametrize("group", range(GROUPS))
-def test_f13_a_node_on_an_old_copy_fences_itself_while_the_same_leader_leads(group: int) -> None:
+def test_a_node_on_an_old_copy_fences_itself_while_the_same_leader_leads(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP
     outcomes = passed(range(first, first + SEEDS_PER_GROUP), SECONDS, "forgetful")
     counts = merged(outcomes)

@@ -273,7 +273,7 @@ def events_without_before(records: list[Recorded], truth: Truth) -> Counter[bool
 
 
 @pytest.mark.full
-def test_h1_h2_h3_watches_keep_their_promises_while_nodes_are_killed(tmp_path: Path) -> None:
+def test_watches_keep_their_promises_while_nodes_are_killed(tmp_path: Path) -> None:
     with ExitStack() as stack:
         cluster = stack.enter_context(ProcessCluster(tmp_path))
         client = stack.enter_context(Client(cluster.endpoints, timeout_seconds=20))

@@ -85,7 +85,7 @@ def test_one_request_renews_no_more_than_the_protocol_allows(monkeypatch: pytest
     assert [len(kept.due(104.0)) for _ in range(4)] == [3, 3, 1, 0]
 
 
-def test_g11_the_time_is_counted_from_the_asking_not_from_the_answer() -> None:
+def test_the_time_is_counted_from_the_asking_not_from_the_answer() -> None:
     kept = LeaseRenewal()
     held = hold(kept, 7, 9, 100.0)
     batch = kept.due(103.0)

@@ -38,7 +38,7 @@ def test_a_transaction_is_read_on_every_node_as_it_was_written() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12, 16))
-def test_g1_a_compare_and_put_is_done_once_though_its_leader_dies(seed: int) -> None:
+def test_a_compare_and_put_is_done_once_though_its_leader_dies(seed: int) -> None:
     """Raft §8: it is asked for again at the next leader. Were it done again there, its compare would fail."""
     cluster = MemoryCluster(seed)
     first = cluster.leader()
@@ -71,7 +71,7 @@ def test_g1_a_compare_and_put_is_done_once_though_its_leader_dies(seed: int) -> 
     assert records == [[b"/lock", b"me", 2, 2, 1, 0]] and revision == 2
 
 
-def test_h7_a_transaction_of_50_keys_is_one_message_and_one_revision_of_the_history() -> None:
+def test_a_transaction_of_50_keys_is_one_message_and_one_revision_of_the_history() -> None:
     log = Log()
     topic = watch.stream_topic(b"/k", b"/l")
     log.machine.watch_hub.subscribed([b"\x01" + topic])
@@ -92,7 +92,7 @@ def test_h7_a_transaction_of_50_keys_is_one_message_and_one_revision_of_the_hist
     assert page[5] == [[revision, events]]
 
 
-def test_c8_of_many_who_compare_and_put_at_the_same_moment_one_succeeds() -> None:
+def test_of_many_who_compare_and_put_at_the_same_moment_one_succeeds() -> None:
     """All of them are proposed before any of them is applied, and go to the log together."""
     cluster = MemoryCluster(seed=17)
     leader = cluster.leader()

@@ -252,7 +252,7 @@ ALMOST_TRANSACTIONS = almost(st.one_of(OPERATIONS, almost(OPERATIONS).map(lambda
 @pytest.mark.full
 @settings(max_examples=300, deadline=None)
 @given(st.lists(ALMOST_TRANSACTIONS, max_size=6))
-def test_g6_random_transactions_never_raise_and_give_every_replica_the_same(
+def test_random_transactions_never_raise_and_give_every_replica_the_same(
     transactions: list[tuple[bytes, bytes, bytes]],
 ) -> None:
     """And what is refused changes nothing."""

@@ -110,7 +110,7 @@ LARGEST = 2**63 - 1
         (5, protocol.BAD_REQUEST),
     ],
 )
-def test_j12_a_poison_command_has_a_result_like_any_other(command: object, code: int) -> None:
+def test_a_poison_command_has_a_result_like_any_other(command: object, code: int) -> None:
     """An exception would end every node that applies it, one after the other, for ever."""
     log = Log()
     log.put(b"b", b"unharmed")
@@ -147,9 +147,7 @@ def test_j12_a_poison_command_has_a_result_like_any_other(command: object, code:
         ([2, b"k", b"", 0.0], protocol.BAD_REQUEST),
     ],
 )
-def test_j12_the_fast_way_of_a_put_in_a_session_lets_nothing_more_in(
-    arguments: list[object], code: int
-) -> None:
+def test_the_fast_way_of_a_put_in_a_session_lets_nothing_more_in(arguments: list[object], code: int) -> None:
     log = Log()
     session_id = log.open_session()
     assert log.apply(msgpack.packb([session_id, 1, 1, *arguments]))[0][0] == code
@@ -200,7 +198,7 @@ def test_j12_the_fast_way_of_a_put_in_a_session_lets_nothing_more_in(
         (None, protocol.BAD_REQUEST),
     ],
 )
-def test_j12_a_poison_read_has_a_result_like_any_other(read: object, code: int) -> None:
+def test_a_poison_read_has_a_result_like_any_other(read: object, code: int) -> None:
     assert Log().ask(msgpack.packb(read))[0] == code
 
 
@@ -257,7 +255,7 @@ ALMOST_INTERNAL = st.tuples(st.sampled_from([32, 33, 34, 35, 1]), st.lists(ITEMS
 @pytest.mark.parametrize(
     "command", [[], [32], [32, 1], [32, 1, -1], [32, 1, 2, 3], [33], [33, b"1"], [33, True], [32.0, 1, 1], 32]
 )
-def test_j12_a_poison_command_of_a_leader_has_a_result_like_any_other(command: object) -> None:
+def test_a_poison_command_of_a_leader_has_a_result_like_any_other(command: object) -> None:
     log = Log()
     before = log.machine.digest()
     [[code, _]] = log.apply(protocol.INTERNAL_BYTE + msgpack.packb(command))
@@ -278,7 +276,7 @@ def test_j12_a_poison_command_of_a_leader_has_a_result_like_any_other(command: o
         34,
     ],
 )
-def test_j12_a_poison_read_of_a_leader_has_a_result_like_any_other(read: object) -> None:
+def test_a_poison_read_of_a_leader_has_a_result_like_any_other(read: object) -> None:
     assert Log().ask(protocol.INTERNAL_BYTE + msgpack.packb(read))[0] == protocol.BAD_REQUEST
 
 
@@ -301,7 +299,7 @@ MARKS = st.sampled_from([b"", b"", user_tag_of(2), user_tag_of(3), user_tag_of(4
         max_size=8,
     )
 )
-def test_g6_random_bodies_never_raise_and_give_every_replica_the_same(bodies: list[bytes]) -> None:
+def test_random_bodies_never_raise_and_give_every_replica_the_same(bodies: list[bytes]) -> None:
     """Of users, too: one of them may do everything, and the other one nothing."""
     one, other = Log(), Log()
     for log in (one, other):

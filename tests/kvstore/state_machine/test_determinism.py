@@ -66,7 +66,7 @@ STEPS = st.lists(st.tuples(st.sampled_from(NAMES), st.randoms(use_true_random=Fa
 
 @settings(max_examples=60, deadline=None)
 @given(STEPS, st.randoms(use_true_random=False))
-def test_g14_a_replica_that_is_restored_at_random_points_is_the_same_after_every_entry(
+def test_a_replica_that_is_restored_at_random_points_is_the_same_after_every_entry(
     steps: list[tuple[str, Random]], chance: Random
 ) -> None:
     pair = Pair()
@@ -76,14 +76,14 @@ def test_g14_a_replica_that_is_restored_at_random_points_is_the_same_after_every
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_g14_so_it_is_with_a_long_log(seed: int) -> None:
+def test_so_it_is_with_a_long_log(seed: int) -> None:
     log = log_of(seed, 500)
     assert len(log) > 150
     check_equal(states_of(log, None), states_of(log, Random(seed)))
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_g14_in_whatever_pieces_it_is_applied_it_is_the_same(seed: int) -> None:
+def test_in_whatever_pieces_it_is_applied_it_is_the_same(seed: int) -> None:
     """The time may be up behind any command but a put, at another one on each node."""
     log, chance = log_of(seed, 500), Random(seed)
     whole, in_pieces = new_machine(), new_machine()
@@ -125,14 +125,14 @@ def states_elsewhere(log: Sequence[bytes | None], hash_seed: str) -> list[State]
 
 @pytest.mark.full
 @pytest.mark.parametrize("hash_seed", ["1", "4711"])
-def test_g14_so_it_is_in_processes_with_other_hashes(hash_seed: str) -> None:
+def test_so_it_is_in_processes_with_other_hashes(hash_seed: str) -> None:
     """The order of a set, and hash() of anything, show nowhere."""
     log = log_of(11, 300)
     check_equal(states_of(log, None), states_elsewhere(log, hash_seed))
 
 
 @pytest.mark.full
-def test_g3_the_same_sessions_end_in_every_process() -> None:
+def test_the_same_sessions_end_in_every_process() -> None:
     """Those that make room for others go by the log alone, not by anything that a process has of its own."""
     pair = played(3, 200, ["open_session", "open_session", "put", "put", "retry"])
     assert pair.codes["session_expired"] > 20, "none had to make room"

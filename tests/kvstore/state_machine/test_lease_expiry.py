@@ -128,7 +128,7 @@ def test_an_ordinary_election_adds_no_more_than_its_own_length(phase: float, ele
         assert least <= cluster.run_until_ended(lease) <= end + election_seconds + LATE_SECONDS
 
 
-def test_g9_a_tick_and_a_renewal_count_from_when_they_came_though_they_are_applied_later() -> None:
+def test_a_tick_and_a_renewal_count_from_when_they_came_though_they_are_applied_later() -> None:
     cluster = Cluster()
     cluster.lead(0)
     for lease in (7, 8, 9):
@@ -147,7 +147,7 @@ def test_g9_a_tick_and_a_renewal_count_from_when_they_came_though_they_are_appli
         assert end <= cluster.run_until_ended(lease) <= end + LATE_SECONDS
 
 
-def test_g9_who_leads_again_does_not_count_the_time_of_others_with_its_own_clock() -> None:
+def test_who_leads_again_does_not_count_the_time_of_others_with_its_own_clock() -> None:
     """The other had been started anew, and knew of less; what was granted then would end early."""
     cluster = Cluster()
     cluster.lead(0)
@@ -165,7 +165,7 @@ def test_g9_who_leads_again_does_not_count_the_time_of_others_with_its_own_clock
     assert 10 <= cluster.run_until_ended(7) - granted_at <= 10 + LATE_SECONDS
 
 
-def test_g9_a_tick_that_tells_no_later_time_is_counted_from_all_the_same() -> None:
+def test_a_tick_that_tells_no_later_time_is_counted_from_all_the_same() -> None:
     """It gave an end to what was renewed a moment before; it is not known when that was but by this tick."""
     cluster = Cluster()
     cluster.apply(bodies.tick_body(50_000, 0))
@@ -178,7 +178,7 @@ def test_g9_a_tick_that_tells_no_later_time_is_counted_from_all_the_same() -> No
 
 
 @pytest.mark.parametrize("drift", [0.0, 0.2])
-def test_g9_many_changes_of_leader_end_no_lease_early_and_none_late(drift: float) -> None:
+def test_many_changes_of_leader_end_no_lease_early_and_none_late(drift: float) -> None:
     """Late is more than the time without a leader, a tick for each outage, and one grace."""
     for seed in range(10):
         cluster = Cluster(3, seed, drift)
@@ -217,7 +217,7 @@ def test_g9_many_changes_of_leader_end_no_lease_early_and_none_late(drift: float
                     assert cluster.seconds <= due + LATE_SECONDS / (1 - drift), "it ends late"
 
 
-def test_g9_restarts_end_no_lease_early() -> None:
+def test_restarts_end_no_lease_early() -> None:
     for seed in range(10):
         cluster = Cluster(3, seed, 0.1)
         chance = cluster.chance
@@ -240,7 +240,7 @@ def test_g9_restarts_end_no_lease_early() -> None:
         assert cluster.log.ids() == []
 
 
-def test_g11_a_keepalive_that_overtakes_a_tick_has_its_full_ttl() -> None:
+def test_a_keepalive_that_overtakes_a_tick_has_its_full_ttl() -> None:
     """The node stood still for four seconds between reading its clock and proposing."""
     cluster = Cluster()
     cluster.lead(0)
@@ -346,7 +346,7 @@ def ask(cluster: MemoryCluster, body: bytes, *, is_read: bool = False) -> list[o
     return result
 
 
-def test_g9_on_whole_nodes_a_lease_ends_by_itself_also_under_another_leader() -> None:
+def test_on_whole_nodes_a_lease_ends_by_itself_also_under_another_leader() -> None:
     cluster = MemoryCluster(3)
     cluster.leader()
     assert ask(cluster, bodies.grant_body(0, 0, 0, 3, 7)) == [0, 1, 7, 3]
@@ -364,7 +364,7 @@ def test_g9_on_whole_nodes_a_lease_ends_by_itself_also_under_another_leader() ->
 
 
 @pytest.mark.parametrize("seed", draws(range(8)))
-def test_g9_a_lease_whose_leader_dies_at_its_last_moment_ends_with_the_next_one(seed: int) -> None:
+def test_a_lease_whose_leader_dies_at_its_last_moment_ends_with_the_next_one(seed: int) -> None:
     """So it is late by the time without a leader: a timeout, which is drawn, and the votes."""
     cluster = MemoryCluster(seed)
     cluster.leader()
@@ -378,7 +378,7 @@ def test_g9_a_lease_whose_leader_dies_at_its_last_moment_ends_with_the_next_one(
     assert cluster.clock.now() - granted_at >= 3
 
 
-def test_g9_on_whole_nodes_a_lease_that_is_renewed_outlives_leader_after_leader() -> None:
+def test_on_whole_nodes_a_lease_that_is_renewed_outlives_leader_after_leader() -> None:
     """Each is killed, with what it had not synced, and comes back as a follower; in the end nobody renews."""
     cluster = MemoryCluster(5)
     cluster.leader()

@@ -81,7 +81,7 @@ def test_a_retried_grant_or_revoke_of_a_session_is_done_once() -> None:
 # ---------------------------------------------------------------- keys
 
 
-def test_g8_a_put_with_an_unknown_lease_is_refused() -> None:
+def test_a_put_with_an_unknown_lease_is_refused() -> None:
     """Its key would outlive the lease that it asks for; and it may have ended just before."""
     log = LeaseLog()
     assert log.put(b"a", lease=7) == [protocol.LEASE_NOT_FOUND, "requested lease not found"]
@@ -228,7 +228,7 @@ def test_a_lease_ends_its_ttl_after_the_next_tick_and_not_before() -> None:
     assert log.ids() == [] and log.get(b"a") is None
 
 
-def test_g11_a_keepalive_before_the_expiry_in_the_log_wins() -> None:
+def test_a_keepalive_before_the_expiry_in_the_log_wins() -> None:
     """Whoever proposed the expiry had not seen it."""
     log = LeaseLog()
     log.grant(10, 7)
@@ -243,7 +243,7 @@ def test_g11_a_keepalive_before_the_expiry_in_the_log_wins() -> None:
     assert log.ids() == [] and log.keep_alive(7) == [0]
 
 
-def test_g8_a_lease_whose_end_has_passed_takes_no_key_and_is_not_renewed() -> None:
+def test_a_lease_whose_end_has_passed_takes_no_key_and_is_not_renewed() -> None:
     """By the time of the state itself, which the ticks tell; the leader's expiry may come later."""
     log = LeaseLog()
     for lease in (7, 8):
@@ -261,7 +261,7 @@ def test_g8_a_lease_whose_end_has_passed_takes_no_key_and_is_not_renewed() -> No
         assert one.ids() == [8] and one.get(b"a") == b"v" and one.get(b"b") is None
 
 
-def test_g11_a_tick_of_a_moment_before_the_keepalive_does_not_shorten_it() -> None:
+def test_a_tick_of_a_moment_before_the_keepalive_does_not_shorten_it() -> None:
     """It was made, and was on its way, when the keepalive came and was faster."""
     log = LeaseLog()
     log.grant(10, 7)
@@ -304,7 +304,7 @@ def test_the_remaining_time_is_in_whole_seconds_as_of_the_last_tick() -> None:
     assert log.time_to_live(7)[:2] == [10, 10], "as it was granted: when it was renewed no tick has told"
 
 
-def test_g10_the_expiry_of_a_leader_that_is_none_any_more_does_no_harm() -> None:
+def test_the_expiry_of_a_leader_that_is_none_any_more_does_no_harm() -> None:
     """It comes late, when the lease was renewed, ended, or granted anew under the same id."""
     log = LeaseLog()
     log.grant(10, 7)
@@ -341,7 +341,7 @@ def random_body(chance: random.Random, index: int) -> bytes | None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_g3_replicas_agree_whatever_the_batches_and_across_snapshots(seed: int) -> None:
+def test_replicas_agree_whatever_the_batches_and_across_snapshots(seed: int) -> None:
     """Whether a lease has ended is decided by the log alone: here nobody has a clock."""
     chance = random.Random(seed)
     log = [random_body(chance, index) for index in range(1, 800)]

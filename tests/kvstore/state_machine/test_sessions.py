@@ -42,7 +42,7 @@ def test_the_same_nonce_opens_the_same_session() -> None:
     assert len(sessions) == 2
 
 
-def test_g1_a_repeated_sequence_has_the_first_result() -> None:
+def test_a_repeated_sequence_has_the_first_result() -> None:
     """Dissertation 6.3: a command that comes again is not applied again."""
     sessions = opened()
     assert apply_once(sessions, 10, 1, 1, b"first") == b"first"
@@ -51,7 +51,7 @@ def test_g1_a_repeated_sequence_has_the_first_result() -> None:
     assert apply_once(sessions, 10, 1, 1, b"third") == b"first"
 
 
-def test_g4_an_unknown_session_is_expired_never_a_new_one() -> None:
+def test_an_unknown_session_is_expired_never_a_new_one() -> None:
     """Dissertation 6.3: else what was applied once could be applied again."""
     sessions = opened()
     assert sessions.admit(11, 1, 1, 0) == EXPIRED

@@ -206,7 +206,7 @@ def test_a_delete_of_more_keys_than_one_turn_should_take_deletes_nothing(
 # ---------------------------------------------------------------- sessions
 
 
-def test_g1_a_repeated_command_is_answered_and_not_applied() -> None:
+def test_a_repeated_command_is_answered_and_not_applied() -> None:
     log = Log()
     session_id = log.open_session()
     body = protocol.put_body(session_id, 1, 1, b"counter", b"1", flags=protocol.PREV_KV)
@@ -231,7 +231,7 @@ def test_the_repeated_result_is_the_same_bytes() -> None:
     assert results[0] == results[1]
 
 
-def test_g4_a_command_of_an_expired_session_is_refused_loudly() -> None:
+def test_a_command_of_an_expired_session_is_refused_loudly() -> None:
     log = Log()
     session_id = log.open_session()
     assert log.apply(protocol.close_session_body(session_id, 1, 1)) == [[0, 1]]
@@ -344,13 +344,13 @@ def hash_of(results: list[bytes | None]) -> str:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_g14_replicas_agree_however_the_log_is_cut_into_batches(seed: int) -> None:
+def test_replicas_agree_however_the_log_is_cut_into_batches(seed: int) -> None:
     prints = {fingerprint(seed, 400, random.Random(cut)) for cut in range(4)}
     assert len(prints) == 1
 
 
 @pytest.mark.full
-def test_g14_replicas_agree_in_processes_with_different_hash_seeds_and_msgpack_builds() -> None:
+def test_replicas_agree_in_processes_with_different_hash_seeds_and_msgpack_builds() -> None:
     """The order of a set or of str hashes, and the compiled or the plain msgpack, must show nowhere."""
     code = (
         "import random, sys; sys.path[:0] = ['tests/kvstore/state_machine', '.']; "
@@ -373,7 +373,7 @@ def test_g14_replicas_agree_in_processes_with_different_hash_seeds_and_msgpack_b
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_g1_a_log_in_which_every_command_comes_twice_leaves_the_same_store(seed: int) -> None:
+def test_a_log_in_which_every_command_comes_twice_leaves_the_same_store(seed: int) -> None:
     """At once or long afterwards, as retries do after a failover."""
     log = [body for body in random_log(seed, 300) if body is not None and not is_sessionless(body)]
     plain, at_once, afterwards = Log(), Log(), Log()

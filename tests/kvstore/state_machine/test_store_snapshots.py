@@ -82,7 +82,7 @@ def test_the_same_log_gives_the_same_bytes_in_another_process() -> None:
     assert digests == {hashlib.sha256(b"".join(machine.snapshot())).hexdigest() + "\n"}
 
 
-def test_e12_the_same_state_gives_the_same_bytes_whether_or_not_its_memory_was_given_back() -> None:
+def test_the_same_state_gives_the_same_bytes_whether_or_not_its_memory_was_given_back() -> None:
     """When that is done depends on batches, reads and readers, which are others on each node."""
     chance = Random(8)
     bodies = [random_body(chance, 8) for _ in range(500)]
@@ -241,7 +241,7 @@ def test_what_came_after_a_snapshot_began_is_passed_over_in_pieces_too() -> None
     assert [slices.next_slice()[1] for _ in range(3)] == [False, False, True]
 
 
-def test_h9_history_before_a_restored_snapshot_is_there_and_goes_on_after_it() -> None:
+def test_history_before_a_restored_snapshot_is_there_and_goes_on_after_it() -> None:
     """From each revision on from which the other node has it, and from no earlier one."""
     log = Log()
     for number in range(20):

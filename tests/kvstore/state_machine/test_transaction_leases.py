@@ -58,7 +58,7 @@ def test_the_lease_of_a_key_is_compared_and_seen_by_what_comes_later() -> None:
     assert result[2] is True and result[3][1][4] == [[b"b", b"v", 3, 3, 1, 7]]
 
 
-def test_g8_a_lease_that_has_ended_refuses_the_whole_transaction() -> None:
+def test_a_lease_that_has_ended_refuses_the_whole_transaction() -> None:
     log = LeaseLog()
     log.grant(60, 7)
     log.revoke(7)

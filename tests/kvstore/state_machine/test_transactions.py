@@ -56,7 +56,7 @@ def refused(log: Log, *operations: Item) -> list[Any]:
 # ---------------------------------------------------------------- revisions
 
 
-def test_c8_a_condition_is_judged_by_what_came_to_the_log_just_before_it() -> None:
+def test_a_condition_is_judged_by_what_came_to_the_log_just_before_it() -> None:
     """Both were proposed before either was applied, and are applied together: a put may be in that row."""
     log = Log()
     is_free = compare("version", b"/lock", "=", 0)
@@ -437,7 +437,7 @@ def test_deletes_of_single_keys_are_done_together() -> None:
     assert calls_of(lambda: log.apply(body)) < 55 * 100  # and almost 70 each if each is done by itself
 
 
-def test_g1_a_transaction_that_is_retried_has_the_first_result_and_no_second_effect() -> None:
+def test_a_transaction_that_is_retried_has_the_first_result_and_no_second_effect() -> None:
     log = Log()
     session_id = log.open_session()
     body = written([], [put(b"a", flags=PREV_KV), read(b"a")], header=(session_id, 1, 1))
@@ -447,7 +447,7 @@ def test_g1_a_transaction_that_is_retried_has_the_first_result_and_no_second_eff
     assert log.get(b"a") == b"later"
 
 
-def test_g1_a_compare_that_failed_stays_failed_for_a_retry() -> None:
+def test_a_compare_that_failed_stays_failed_for_a_retry() -> None:
     log = Log()
     session_id = log.open_session()
     body = written([compare("version", b"a", ">", 0)], [put(b"b")], header=(session_id, 1, 1))
@@ -457,7 +457,7 @@ def test_g1_a_compare_that_failed_stays_failed_for_a_retry() -> None:
     assert first[2] is False and log.get(b"b") is None
 
 
-def test_g2_the_result_of_a_transaction_travels_with_the_snapshot() -> None:
+def test_the_result_of_a_transaction_travels_with_the_snapshot() -> None:
     log = Log()
     session_id = log.open_session()
     body = written([], [put(b"a"), nested([], [put(b"b"), delete(b"c")])], header=(session_id, 1, 1))

@@ -58,7 +58,7 @@ def test_the_start_is_inclusive() -> None:
     assert revisions(page(store, 4)) == [4]
 
 
-def test_h6_a_start_in_the_future_gives_no_old_events() -> None:
+def test_a_start_in_the_future_gives_no_old_events() -> None:
     store = filled(b"a", b"b")
     assert page(store, 4) == page(store, 1000) == page(store, 2**63 - 1) == (False, [])
 
@@ -80,7 +80,7 @@ def test_only_events_of_the_range_are_read(key: bytes, range_end: bytes, expecte
     assert revisions(page(store, 1, key, range_end)) == expected
 
 
-def test_h7_a_revision_is_never_split() -> None:
+def test_a_revision_is_never_split() -> None:
     store = filled(*[b"k%02d" % number for number in range(50)])
     store.delete(b"k", b"l")
     found = page(store, 52, b"k", b"l", limit_bytes=1)
@@ -97,7 +97,7 @@ def test_a_page_is_cut_by_bytes_after_whole_revisions() -> None:
         assert (revisions(one), one.more) == (found, found != [2, 3, 4])
 
 
-def test_h5_below_the_compacted_revision_is_compacted_and_exactly_there_is_not() -> None:
+def test_below_the_compacted_revision_is_compacted_and_exactly_there_is_not() -> None:
     """At once, and no less when the memory is given back."""
     store = filled(*[b"k"] * 100)
     store.take_changes()
@@ -111,7 +111,7 @@ def test_h5_below_the_compacted_revision_is_compacted_and_exactly_there_is_not()
     assert len(store.history) == 41
 
 
-def test_h5_a_delete_is_kept_as_long_as_any_event() -> None:
+def test_a_delete_is_kept_as_long_as_any_event() -> None:
     store = filled(b"a")
     store.delete(b"a", b"")
     put(store, b"b")

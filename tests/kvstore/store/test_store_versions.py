@@ -98,7 +98,7 @@ def test_compaction_keeps_of_each_live_key_the_newest_version_up_to_it() -> None
         assert [version[3] for version in one.frozen()] == [4, 5, 3, 6]
 
 
-def test_h5_a_key_deleted_before_the_compacted_revision_goes_wholly() -> None:
+def test_a_key_deleted_before_the_compacted_revision_goes_wholly() -> None:
     store = filled(b"a", b"a", b"b")
     store.delete(b"a", b"")
     store.put(b"b", b"x", 0)
@@ -109,7 +109,7 @@ def test_h5_a_key_deleted_before_the_compacted_revision_goes_wholly() -> None:
     assert store.history_bytes == 8  # the place of the one change
 
 
-def test_h5_a_delete_at_the_very_revision_of_a_compaction_is_an_event_still() -> None:
+def test_a_delete_at_the_very_revision_of_a_compaction_is_an_event_still() -> None:
     """A watch may begin there; and it is no record for a reader."""
     store = filled(b"a", b"a")
     store.delete(b"a", b"")
@@ -354,7 +354,7 @@ class Pair:
 @pytest.mark.full
 @settings(max_examples=400, deadline=None)
 @given(st.lists(STEPS, max_size=60))
-def test_e13_any_history_is_what_a_dumb_store_has_at_each_revision(
+def test_any_history_is_what_a_dumb_store_has_at_each_revision(
     steps: list[tuple[str, object, object]],
 ) -> None:
     """With compactions, with sweeps at any time, with readers of earlier moments, and after any restore."""

@@ -36,7 +36,7 @@ def test_history_carries_the_position_of_the_stream_at_the_same_moment() -> None
     assert log.ask(protocol.watch_history_body(*APP, start_revision=50)) == [0, 3, epoch, 1, False, []]
 
 
-def test_h5_history_below_the_compacted_revision_is_refused_with_that_revision() -> None:
+def test_history_below_the_compacted_revision_is_refused_with_that_revision() -> None:
     log = Log()
     for _ in range(50):
         log.put(b"k")
@@ -88,7 +88,7 @@ def test_history_comes_in_pages() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_h1_h2_h10_a_watcher_misses_nothing_and_sees_nothing_twice(data: st.DataObject) -> None:
+def test_a_watcher_misses_nothing_and_sees_nothing_twice(data: st.DataObject) -> None:
     """Subscribe, then history, then what the stream says beyond it; a gap means: ask again."""
     log = Log()
     hub, topic = log.machine.watch_hub, stream_topic(*APP)

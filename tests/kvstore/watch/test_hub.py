@@ -61,7 +61,7 @@ def test_the_revisions_of_one_turn_share_messages_of_a_bounded_size() -> None:
     assert seen(frames, APP) == [(3, 7, [b"/app/a", b"/app/b"]), (4, 8, [b"/app/c"])]
 
 
-def test_h7_all_events_of_one_revision_are_in_one_message() -> None:
+def test_all_events_of_one_revision_are_in_one_message() -> None:
     hub = Hub()
     names = [b"/app/%02d" % number for number in range(50)]
     hub.put(*names, b"/other")
@@ -156,7 +156,7 @@ def test_no_two_incarnations_share_an_epoch() -> None:
     assert len(epochs) == 9
 
 
-def test_h3_a_heartbeat_never_overtakes_the_events_it_promises() -> None:
+def test_a_heartbeat_never_overtakes_the_events_it_promises() -> None:
     """Neither the one of a new subscription nor the regular one."""
     for beat in ("subscription", "clock"):
         hub = Hub()
@@ -186,7 +186,7 @@ def test_a_heartbeat_carries_the_revision_of_the_store_also_when_others_are_writ
     assert seen(hub.hub.heartbeats(1.0), ONE) == [(0, 3, [])]
 
 
-def test_h4_what_a_bound_drops_leaves_a_gap_that_the_next_heartbeat_shows() -> None:
+def test_what_a_bound_drops_leaves_a_gap_that_the_next_heartbeat_shows() -> None:
     hub = Hub(max_queued_bytes=1000)
     hub.subscribe(ONE)
     frames = hub.put(*[b"/app/a"] * 20)

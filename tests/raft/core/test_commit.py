@@ -18,7 +18,7 @@ from tests.raft.core.network import (
 # -- counting --------------------------------------------------------------------------------------------
 
 
-def test_b5_acknowledgements_out_of_order_take_nothing_back() -> None:
+def test_acknowledgements_out_of_order_take_nothing_back() -> None:
     core = make_leader(voters="abcde")
     core.propose([b"x"] * 5)
     drain(core)
@@ -40,7 +40,7 @@ def test_an_acknowledgement_of_more_than_the_log_is_ignored() -> None:
 # -- the own disk ----------------------------------------------------------------------------------------
 
 
-def test_b14_what_is_proposed_during_the_sync_is_not_confirmed_by_it() -> None:
+def test_what_is_proposed_during_the_sync_is_not_confirmed_by_it() -> None:
     core = make_leader(voters="a")
     core.propose([b"x"])
     core.ready()
@@ -51,7 +51,7 @@ def test_b14_what_is_proposed_during_the_sync_is_not_confirmed_by_it() -> None:
     assert core.commit_index == 3
 
 
-def test_b15_nothing_commits_through_a_follower_that_has_not_synced() -> None:
+def test_nothing_commits_through_a_follower_that_has_not_synced() -> None:
     network = Network("abc")
     leader = network.elect("a")
     network.isolate("c")
@@ -68,7 +68,7 @@ def test_b15_nothing_commits_through_a_follower_that_has_not_synced() -> None:
     assert leader.commit_index == 1
 
 
-def test_b16_an_own_write_that_ends_in_a_later_term_confirms_only_what_is_still_there() -> None:
+def test_an_own_write_that_ends_in_a_later_term_confirms_only_what_is_still_there() -> None:
     core = make_leader(log=[1])  # leads term 2 with entry 2
     core.propose([b"old", b"old"])
     core.ready()  # entries 3 and 4 are being written
@@ -103,24 +103,24 @@ def taken(core_config: RaftConfig, bodies: list[bytes]) -> list[list[Entry]]:
     return parts
 
 
-def test_b13_committed_entries_come_in_bounded_parts_without_gap_or_repetition() -> None:
+def test_committed_entries_come_in_bounded_parts_without_gap_or_repetition() -> None:
     config = RaftConfig(max_committed_bytes_per_ready=500)
     parts = taken(config, [b"%03d" % number + bytes(97) for number in range(10)])
     assert [len(part) for part in parts] == [4, 4, 2]
     assert [body[:3] for part in parts for _, _, body in part] == [b"%03d" % n for n in range(10)]
 
 
-def test_b13_an_entry_larger_than_the_bound_comes_alone() -> None:
+def test_an_entry_larger_than_the_bound_comes_alone() -> None:
     config = RaftConfig(max_committed_bytes_per_ready=100)
     assert [len(part) for part in taken(config, [b"1", bytes(500), b"2", b"3"])] == [1, 1, 2]
 
 
-def test_b13_parts_are_bounded_by_count_too() -> None:
+def test_parts_are_bounded_by_count_too() -> None:
     config = RaftConfig(max_committed_entries_per_ready=4)
     assert [len(part) for part in taken(config, [b""] * 9)] == [4, 4, 1]
 
 
-def test_b13_parts_go_on_while_the_commit_index_moves() -> None:
+def test_parts_go_on_while_the_commit_index_moves() -> None:
     core = make_leader(voters="a", config=RaftConfig(max_committed_entries_per_ready=2))
     seen: list[bytes] = []
     for number in range(6):

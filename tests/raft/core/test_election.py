@@ -58,7 +58,7 @@ def test_a_single_voter_leads_at_once() -> None:
     assert not core.has_ready()
 
 
-def test_a1_nothing_of_a_term_leaves_before_the_term_is_on_disk() -> None:
+def test_nothing_of_a_term_leaves_before_the_term_is_on_disk() -> None:
     """A lone voter leads without asking anybody, so its appends could outrun its own memory of the term."""
     core = make_core(voters="a", learners="l")
     core.campaign()
@@ -71,13 +71,13 @@ def test_a1_nothing_of_a_term_leaves_before_the_term_is_on_disk() -> None:
     assert [to for to, _ in core.ready().messages] == ["l"]  # the term is known by now: no need to wait
 
 
-def test_d10_a_node_without_a_cluster_never_campaigns() -> None:
+def test_a_node_without_a_cluster_never_campaigns() -> None:
     core = make_core(voters="")
     core.campaign()
     assert core.role is Role.FOLLOWER and not core.has_ready()
 
 
-def test_a19_a_learner_never_campaigns_but_votes_when_asked() -> None:
+def test_a_learner_never_campaigns_but_votes_when_asked() -> None:
     learner = make_core("l", "abc", learners="l")
     learner.campaign()
     assert learner.role is Role.FOLLOWER and not learner.has_ready()
@@ -94,7 +94,7 @@ def test_a_leader_does_not_campaign() -> None:
 # -- who gets a vote -------------------------------------------------------------------------------------
 
 
-def test_a1_a_vote_in_a_term_that_is_known_already_is_stored_as_well() -> None:
+def test_a_vote_in_a_term_that_is_known_already_is_stored_as_well() -> None:
     core = make_core(term=5)
     core.step("b", RequestVote(5, 0, 0))
     ready = core.ready()
@@ -102,7 +102,7 @@ def test_a1_a_vote_in_a_term_that_is_known_already_is_stored_as_well() -> None:
     assert ready.messages_after_sync == [("b", VoteResponse(5, True))]
 
 
-def test_a7_a_pre_vote_promises_nothing() -> None:
+def test_a_pre_vote_promises_nothing() -> None:
     core = make_core(term=4, voted_for="c")
     for candidate in ("b", "c", "b"):
         core.step(candidate, RequestPreVote(9, 0, 0))
@@ -112,7 +112,7 @@ def test_a7_a_pre_vote_promises_nothing() -> None:
     assert ready.hard_state is None
 
 
-def test_a8_pre_votes_at_the_own_term_need_a_vote_that_is_still_free() -> None:
+def test_pre_votes_at_the_own_term_need_a_vote_that_is_still_free() -> None:
     """The asker is a term behind. A refusal tells it so; then it asks for the next term."""
     for voted_for, granted in ((None, True), ("b", True), ("c", False)):
         core = make_core(term=4, voted_for=voted_for)
@@ -133,7 +133,7 @@ def test_a_follower_of_an_elected_leader_gives_its_vote_to_no_other_in_that_term
 
 
 @pytest.mark.parametrize("lost_by", ["check_quorum", "denials", "new leader"])
-def test_a4_the_vote_outlives_the_role_within_a_term(lost_by: str) -> None:
+def test_the_vote_outlives_the_role_within_a_term(lost_by: str) -> None:
     if lost_by == "check_quorum":
         core = make_leader()
         core.check_quorum()
@@ -155,7 +155,7 @@ def test_a4_the_vote_outlives_the_role_within_a_term(lost_by: str) -> None:
 # -- counting answers ------------------------------------------------------------------------------------
 
 
-def test_a6_votes_are_a_set_of_voters() -> None:
+def test_votes_are_a_set_of_voters() -> None:
     core = make_core(voters="abcde")
     become_candidate(core)
     for _ in range(3):
@@ -165,14 +165,14 @@ def test_a6_votes_are_a_set_of_voters() -> None:
     assert core.role is Role.LEADER
 
 
-def test_a6_votes_of_an_older_term_do_not_count() -> None:
+def test_votes_of_an_older_term_do_not_count() -> None:
     core = make_core(term=1)
     become_candidate(core)
     core.step("b", VoteResponse(1, True))
     assert (core.role, core.term) == (Role.CANDIDATE, 2)
 
 
-def test_a7_late_pre_votes_are_no_votes_and_the_other_way_round() -> None:
+def test_late_pre_votes_are_no_votes_and_the_other_way_round() -> None:
     core = make_core()
     core.campaign()
     core.step("b", VoteResponse(0, True))
@@ -192,7 +192,7 @@ def test_a_pre_vote_of_an_earlier_campaign_does_not_count() -> None:
     assert (core.role, core.term) == (Role.PRE_CANDIDATE, 5)
 
 
-def test_a8_a_refusal_with_a_higher_term_is_taken_but_a_grant_is_not() -> None:
+def test_a_refusal_with_a_higher_term_is_taken_but_a_grant_is_not() -> None:
     core = make_core(term=1, voters="abcde")
     core.campaign()
     core.step("b", PreVoteResponse(2, True))
@@ -225,7 +225,7 @@ def test_one_message_cannot_use_up_the_terms() -> None:
 
 
 @pytest.mark.parametrize("term", [MAX_TERM + 1, 2**63, 2**80, -1])
-def test_a22_an_absurd_term_is_not_adopted(term: int) -> None:
+def test_an_absurd_term_is_not_adopted(term: int) -> None:
     core = core_in(Role.FOLLOWER, term=3)
     core.leader_silent()
     for message in (
@@ -241,7 +241,7 @@ def test_a22_an_absurd_term_is_not_adopted(term: int) -> None:
     assert core.ignored_messages == 6
 
 
-def test_a5_a_second_leader_in_a_term_is_not_obeyed() -> None:
+def test_a_second_leader_in_a_term_is_not_obeyed() -> None:
     """It cannot exist; a forged or misrouted frame may say it does."""
     follower = core_in(Role.FOLLOWER, term=3)
     follower.step("c", AppendEntries(3, 0, 0, 1, batch(1, [3])))
@@ -252,7 +252,7 @@ def test_a5_a_second_leader_in_a_term_is_not_obeyed() -> None:
     assert not outgoing(drain(leader), AppendResponse)
 
 
-def test_a21_heartbeats_that_leave_after_their_leader_stepped_down_carry_its_old_term() -> None:
+def test_heartbeats_that_leave_after_their_leader_stepped_down_carry_its_old_term() -> None:
     """With the new term they would come from a second leader of it."""
     core = core_in(Role.LEADER, term=3)
     core.heartbeat()

@@ -12,7 +12,7 @@ def log_of(terms: list[int], first_index: int = 1, snapshot_term: int = 0) -> Lo
     return Log(first_index, entries_of(terms, first_index), snapshot_term)
 
 
-def test_b9_the_term_of_what_is_not_there_is_unknown() -> None:
+def test_the_term_of_what_is_not_there_is_unknown() -> None:
     log = log_of([4, 5], first_index=4, snapshot_term=3)
     assert [log.term_at(index) for index in range(8)] == [None, None, None, 3, 4, 5, None, None]
     assert (log.first_index, log.last_index, log.last_term, log.snapshot_index) == (4, 5, 5, 3)

@@ -109,7 +109,7 @@ def test_news_of_the_commit_index_is_sent_once_and_takes_no_place_in_the_window(
     assert len(progress.inflights) == 0 and progress.next_index == 6
 
 
-def test_b5_match_index_never_decreases() -> None:
+def test_match_index_never_decreases() -> None:
     progress = replicating(5, 9)
     assert progress.acknowledge(8)
     assert not progress.acknowledge(6)
@@ -118,19 +118,19 @@ def test_b5_match_index_never_decreases() -> None:
 
 
 @pytest.mark.parametrize("prev_index", [0, 3, 5])
-def test_b6_a_rejection_of_what_already_matched_is_late(prev_index: int) -> None:
+def test_a_rejection_of_what_already_matched_is_late(prev_index: int) -> None:
     for progress in (replicating(5, 8), replicating(5, 6)):
         assert not progress.reject(prev_index, 1)
         assert progress.state is ProgressState.REPLICATE and progress.next_index in (6, 8)
 
 
-def test_b6_a_rejection_never_takes_next_index_to_match_index_or_below() -> None:
+def test_a_rejection_never_takes_next_index_to_match_index_or_below() -> None:
     progress = replicating(5, 8)
     assert progress.reject(7, -3)
     assert progress.next_index == 6
 
 
-def test_b7_while_probing_only_the_answer_to_the_last_probe_counts() -> None:
+def test_while_probing_only_the_answer_to_the_last_probe_counts() -> None:
     progress = Progress(10, WINDOW, is_active=False)
     progress.note_sent(10, 10, 0)
     assert not progress.reject(7, 2)
@@ -156,7 +156,7 @@ def test_a_rejection_of_what_was_never_sent_is_ignored() -> None:
     assert (progress.state, progress.next_index) == (ProgressState.REPLICATE, 8)
 
 
-def test_b11_no_bytes_stay_in_flight_when_replication_falls_back_to_probing() -> None:
+def test_no_bytes_stay_in_flight_when_replication_falls_back_to_probing() -> None:
     progress = replicating(5, 8)
     progress.reject(7, 6)
     assert (len(progress.inflights), progress.inflights.bytes) == (0, 0)
@@ -165,7 +165,7 @@ def test_b11_no_bytes_stay_in_flight_when_replication_falls_back_to_probing() ->
     assert (len(progress.inflights), progress.inflights.bytes) == (0, 0)
 
 
-def test_b11_a_heartbeat_answered_makes_a_full_window_ask_again() -> None:
+def test_a_heartbeat_answered_makes_a_full_window_ask_again() -> None:
     progress = replicating(5, 9)
     assert not progress.wants_append(20, 0)
     progress.heard_heartbeat()
@@ -224,7 +224,7 @@ def test_the_window_is_bounded_by_bytes_in_a_leader() -> None:
     assert sent == 3
 
 
-def test_b11_a_closed_window_is_asked_after_with_an_empty_append() -> None:
+def test_a_closed_window_is_asked_after_with_an_empty_append() -> None:
     core = leader_with_peer_at(1, max_inflight_messages=1)
     for body in (b"x", b"y"):
         core.propose([body])
@@ -235,7 +235,7 @@ def test_b11_a_closed_window_is_asked_after_with_an_empty_append() -> None:
     assert len(core.progress["b"].inflights) == 1
 
 
-def test_b11_lost_acknowledgements_are_asked_for_after_a_heartbeat() -> None:
+def test_lost_acknowledgements_are_asked_for_after_a_heartbeat() -> None:
     network = Network("ab")
     leader = network.elect("a")
     network.cut_links = {("b", "a")}
@@ -249,7 +249,7 @@ def test_b11_lost_acknowledgements_are_asked_for_after_a_heartbeat() -> None:
     assert not any(message.batch.entries for message in network.sent(AppendEntries)[sent_before:])
 
 
-def test_b11_a_lost_probe_is_sent_again_after_a_heartbeat_only() -> None:
+def test_a_lost_probe_is_sent_again_after_a_heartbeat_only() -> None:
     core = make_leader()
     core.propose([b"x"])
     assert not outgoing(drain(core), AppendEntries)
@@ -261,7 +261,7 @@ def test_b11_a_lost_probe_is_sent_again_after_a_heartbeat_only() -> None:
     assert (probe.prev_index, len(probe.batch)) == (0, 2)
 
 
-def test_b11_the_answer_to_lost_news_is_found_missing_at_last() -> None:
+def test_the_answer_to_lost_news_is_found_missing_at_last() -> None:
     """A follower leaves news of the commit index unanswered; nothing may hang on that for long."""
     network = Network("ab")
     leader = network.elect("a")

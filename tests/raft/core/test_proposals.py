@@ -20,7 +20,7 @@ def test_no_bodies_are_no_proposal() -> None:
         make_leader().propose([])
 
 
-def test_b12_uncommitted_bytes_are_bounded_and_released_by_commit() -> None:
+def test_uncommitted_bytes_are_bounded_and_released_by_commit() -> None:
     core = make_leader(config=RaftConfig(max_uncommitted_bytes=1000))
     core.propose([bytes(300)])
     core.propose([bytes(300), bytes(300)])
@@ -38,7 +38,7 @@ def test_b12_uncommitted_bytes_are_bounded_and_released_by_commit() -> None:
     assert (core.commit_index, core.uncommitted_bytes) == (5, 0)
 
 
-def test_b12_the_bound_itself_may_be_reached() -> None:
+def test_the_bound_itself_may_be_reached() -> None:
     core = make_leader(config=RaftConfig(max_uncommitted_bytes=2 * (100 + ENTRY_OVERHEAD_BYTES)))
     core.propose([bytes(100)])
     core.propose([bytes(100)])
@@ -46,14 +46,14 @@ def test_b12_the_bound_itself_may_be_reached() -> None:
         core.propose([b""])
 
 
-def test_b12_a_proposal_larger_than_the_bound_passes_when_nothing_is_under_way() -> None:
+def test_a_proposal_larger_than_the_bound_passes_when_nothing_is_under_way() -> None:
     core = make_leader(voters="a", config=RaftConfig(max_uncommitted_bytes=100))
     core.propose([bytes(500)])
     with pytest.raises(Overloaded):
         core.propose([b""])
 
 
-def test_b12_the_quota_does_not_survive_the_leadership() -> None:
+def test_the_quota_does_not_survive_the_leadership() -> None:
     core = make_leader(config=RaftConfig(max_uncommitted_bytes=1000))
     core.propose([bytes(900)])
     drain(core)

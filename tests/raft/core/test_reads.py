@@ -32,7 +32,7 @@ def follower_of_b(incarnation: int = 0) -> Core:
 # -- at the leader ---------------------------------------------------------------------------------------
 
 
-def test_c2_a_read_needs_a_quorum_and_not_just_an_answer() -> None:
+def test_a_read_needs_a_quorum_and_not_just_an_answer() -> None:
     core = settled_leader("abcde", learners="l")
     core.read_index(7)
     assert round_sent(core) == 1
@@ -43,7 +43,7 @@ def test_c2_a_read_needs_a_quorum_and_not_just_an_answer() -> None:
     assert drain(core).reads == [(7, 1)]
 
 
-def test_c3_c4_only_answers_to_a_round_sent_after_the_read_count() -> None:
+def test_only_answers_to_a_round_sent_after_the_read_count() -> None:
     core = settled_leader()
     core.read_index(1)
     assert round_sent(core) == 1
@@ -60,7 +60,7 @@ def test_c3_c4_only_answers_to_a_round_sent_after_the_read_count() -> None:
     assert drain(core).reads == [(2, 1)]
 
 
-def test_c4_an_answer_to_a_round_that_was_never_sent_is_ignored() -> None:
+def test_an_answer_to_a_round_that_was_never_sent_is_ignored() -> None:
     core = settled_leader()
     core.step("b", HeartbeatResponse(1, 5))
     core.read_index(1)
@@ -132,7 +132,7 @@ def test_reads_that_wait_when_leadership_is_lost_are_refused(lost_by: str) -> No
     ]
 
 
-def test_c3_an_answer_of_an_earlier_leadership_confirms_nothing() -> None:
+def test_an_answer_of_an_earlier_leadership_confirms_nothing() -> None:
     core = settled_leader()
     core.read_index(1)
     assert round_sent(core) == 1
@@ -164,7 +164,7 @@ def test_reads_that_wait_are_bounded(limit: int) -> None:
 # -- through a follower ----------------------------------------------------------------------------------
 
 
-def test_c6_a_follower_asks_the_leader_once_for_all_its_reads_of_a_turn() -> None:
+def test_a_follower_asks_the_leader_once_for_all_its_reads_of_a_turn() -> None:
     core = follower_of_b()
     for context in (1, 2, 3):
         core.read_index(context)
@@ -188,7 +188,7 @@ def test_nobody_reads_while_no_leader_is_known() -> None:
         core.read_index(1)
 
 
-def test_c3_an_index_counts_only_from_the_leader_of_the_term() -> None:
+def test_an_index_counts_only_from_the_leader_of_the_term() -> None:
     core = follower_of_b()
     core.read_index(1)
     (request,) = outgoing(drain(core), ReadIndexRequest)
@@ -198,7 +198,7 @@ def test_c3_an_index_counts_only_from_the_leader_of_the_term() -> None:
     assert not core.has_ready()
 
 
-def test_c3_an_answer_to_an_earlier_run_of_the_node_is_not_taken() -> None:
+def test_an_answer_to_an_earlier_run_of_the_node_is_not_taken() -> None:
     before = follower_of_b(incarnation=1)
     before.read_index(1)
     (old_request,) = outgoing(drain(before), ReadIndexRequest)

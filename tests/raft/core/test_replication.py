@@ -125,7 +125,7 @@ def test_an_append_with_entries_is_always_answered() -> None:
 # -- the follower's side ---------------------------------------------------------------------------------
 
 
-def test_b2_a_late_append_does_not_shorten_the_log() -> None:
+def test_a_late_append_does_not_shorten_the_log() -> None:
     core = make_core()
     core.step("b", append_of(1, 0, 0, [1] * 5))
     drain(core)
@@ -135,7 +135,7 @@ def test_b2_a_late_append_does_not_shorten_the_log() -> None:
     assert core.last_index == 5 and ready.batch is None and ready.truncated_from is None
 
 
-def test_b3_a_committed_entry_is_never_removed() -> None:
+def test_a_committed_entry_is_never_removed() -> None:
     core = make_core(log=[1, 1, 1], commit_index=2)
     core.step("b", append_of(3, 1, 1, [2, 2]))
     assert drain(core).dispute.at_index == 2
@@ -144,7 +144,7 @@ def test_b3_a_committed_entry_is_never_removed() -> None:
         core.truncate_from(2)
 
 
-def test_b3_b7_late_rejections_and_appends_around_the_commit_index_are_harmless() -> None:
+def test_late_rejections_and_appends_around_the_commit_index_are_harmless() -> None:
     core = make_core(log=[1, 1, 1, 2], commit_index=3)
     core.step("b", append_of(3, 0, 0, [1, 1]))
     core.step("b", append_of(3, 1, 1, [1, 1, 3]))  # the uncommitted end conflicts
@@ -164,7 +164,7 @@ def test_b3_b7_late_rejections_and_appends_around_the_commit_index_are_harmless(
         AppendEntries(3, 2, 2, -1, batch(3)),
     ],
 )
-def test_b8_an_append_whose_parts_disagree_is_dropped(message: AppendEntries) -> None:
+def test_an_append_whose_parts_disagree_is_dropped(message: AppendEntries) -> None:
     core = make_core(log=[1, 2])
     core.step("b", message)
     ready = drain(core)
@@ -172,7 +172,7 @@ def test_b8_an_append_whose_parts_disagree_is_dropped(message: AppendEntries) ->
     assert not outgoing(ready, AppendResponse) and not outgoing(ready, AppendRejected)
 
 
-def test_b9_an_append_from_below_the_snapshot_is_taken_from_where_the_log_begins() -> None:
+def test_an_append_from_below_the_snapshot_is_taken_from_where_the_log_begins() -> None:
     core = compacted(5, 2, [2, 2])
     core.step("b", append_of(3, 0, 0, [1, 2, 2, 2, 2, 2, 3, 3]))
     ready = drain(core)
@@ -180,7 +180,7 @@ def test_b9_an_append_from_below_the_snapshot_is_taken_from_where_the_log_begins
     assert ready.truncated_from == 7 and outgoing(ready, AppendResponse) == [AppendResponse(3, 8)]
 
 
-def test_b9_an_append_that_ends_below_the_snapshot_is_acknowledged_and_changes_nothing() -> None:
+def test_an_append_that_ends_below_the_snapshot_is_acknowledged_and_changes_nothing() -> None:
     core = compacted(5, 2, [2])
     core.step("b", append_of(3, 0, 0, [1, 1], commit_index=9))
     ready = drain(core)
@@ -192,7 +192,7 @@ def test_b9_an_append_that_ends_below_the_snapshot_is_acknowledged_and_changes_n
     assert outgoing(drain(core), AppendResponse) == [AppendResponse(3, 5)]
 
 
-def test_b9_the_end_of_the_snapshot_matches_with_its_own_term_only() -> None:
+def test_the_end_of_the_snapshot_matches_with_its_own_term_only() -> None:
     for wrong_term in (0, 1, 3):
         core = compacted(5, 2, [])
         core.step("b", append_of(3, 5, wrong_term, [3]))
@@ -202,7 +202,7 @@ def test_b9_the_end_of_the_snapshot_matches_with_its_own_term_only() -> None:
     assert core.last_index == 6
 
 
-def test_b10_a_commit_index_beyond_the_log_moves_nothing_beyond_it() -> None:
+def test_a_commit_index_beyond_the_log_moves_nothing_beyond_it() -> None:
     core = make_core(log=[1, 1])
     core.step("b", Heartbeat(1, 99, 0))
     assert core.commit_index == 0 and core.is_withdrawn  # it would have been acknowledged
@@ -213,7 +213,7 @@ def test_b10_a_commit_index_beyond_the_log_moves_nothing_beyond_it() -> None:
     assert core.commit_index == 3
 
 
-def test_b4_what_was_not_compared_is_neither_committed_nor_acknowledged() -> None:
+def test_what_was_not_compared_is_neither_committed_nor_acknowledged() -> None:
     """The tail after index 3 is of a leader that is gone; the new leader has not come to it yet."""
     core = make_core(log=[1, 1, 1, 2, 2, 2, 2])
     core.step("b", append_of(3, 3, 1, [], commit_index=7))
@@ -224,7 +224,7 @@ def test_b4_what_was_not_compared_is_neither_committed_nor_acknowledged() -> Non
     assert core.commit_index == 3
 
 
-def test_b15_an_acknowledgement_waits_for_the_sync_and_there_is_one_for_a_turn() -> None:
+def test_an_acknowledgement_waits_for_the_sync_and_there_is_one_for_a_turn() -> None:
     core = make_core()
     core.step("b", append_of(1, 0, 0, [1, 1]))
     core.step("b", append_of(1, 2, 1, [1]))
@@ -258,7 +258,7 @@ def test_a_batch_overwritten_within_a_turn_is_not_stored() -> None:
     assert core.stable_index == core.last_index == 2
 
 
-def test_b16_a_sync_confirms_nothing_that_was_overwritten_meanwhile() -> None:
+def test_a_sync_confirms_nothing_that_was_overwritten_meanwhile() -> None:
     """Entries 2 to 4 were on their way to the disk when another leader replaced 3 and 4."""
     core = make_core(log=[1])
     core.step("b", append_of(2, 1, 1, [2, 2, 2]))

@@ -87,7 +87,7 @@ def test_4_2_3_the_gate_is_open_for_who_has_no_leader_any_more() -> None:
         assert (core.term, core.voted_for) == (6, "c")
 
 
-def test_a12_a_stuck_candidate_with_a_higher_term_is_freed() -> None:
+def test_a_stuck_candidate_with_a_higher_term_is_freed() -> None:
     """It cannot win, since the others hear a leader; it does not follow, since that leader's term is old."""
     disks = {
         "a": Disk(HardState(1, None, 0), entries_of([1, 1])),
@@ -112,7 +112,7 @@ def test_a12_a_stuck_candidate_with_a_higher_term_is_freed() -> None:
     assert [core.leader_id for core in network.cores.values()] == [leader.node_id] * 3
 
 
-def test_a14_only_a_quorum_that_was_active_since_the_last_check_counts() -> None:
+def test_only_a_quorum_that_was_active_since_the_last_check_counts() -> None:
     core = make_leader(voters="abcde")
     core.check_quorum()
     core.step("b", HeartbeatResponse(1, 0))
@@ -129,7 +129,7 @@ def test_check_quorum_counts_rejections_as_signs_of_life() -> None:
     assert core.role is Role.LEADER
 
 
-def test_a17_candidates_that_duel_elect_one_in_the_end() -> None:
+def test_candidates_that_duel_elect_one_in_the_end() -> None:
     network = Network("abcde")
     for name in "abcde":
         network[name].campaign()
@@ -144,7 +144,7 @@ def test_a17_candidates_that_duel_elect_one_in_the_end() -> None:
     assert len({core.term for core in network.cores.values()}) == 1
 
 
-def test_a10_in_a_chain_the_leader_at_one_end_stays_and_serves() -> None:
+def test_in_a_chain_the_leader_at_one_end_stays_and_serves() -> None:
     """a - b - c: c hears no leader and campaigns again and again; b hears one, and refuses."""
     network = Network("abc")
     leader = network.elect("a")
@@ -160,7 +160,7 @@ def test_a10_in_a_chain_the_leader_at_one_end_stays_and_serves() -> None:
     assert network["b"].commit_index == 6 and network["c"].term == 1
 
 
-def test_a10_a_leader_without_quorum_makes_way_for_the_node_that_reaches_one() -> None:
+def test_a_leader_without_quorum_makes_way_for_the_node_that_reaches_one() -> None:
     """Five nodes, of which only e still reaches the others; the leader a hears e alone."""
     network = Network("abcde")
     leader = network.elect("a")
@@ -177,7 +177,7 @@ def test_a10_a_leader_without_quorum_makes_way_for_the_node_that_reaches_one() -
     assert {core.commit_index for core in network.cores.values()} == {3}
 
 
-def test_a10_a_leader_that_hears_nobody_though_it_is_heard_does_not_stay() -> None:
+def test_a_leader_that_hears_nobody_though_it_is_heard_does_not_stay() -> None:
     """One-way: its heartbeats keep everybody's gate shut, so it must be the one to notice."""
     network = Network("abc")
     leader = network.elect("a")

@@ -336,7 +336,7 @@ def test_a_body_ends_in_time_though_nobody_answers(cluster: FakeCluster) -> None
     play(cluster, scenario)
 
 
-def test_g13_a_hundred_contenders_of_whom_many_die_hold_it_one_at_a_time(cluster: FakeCluster) -> None:
+def test_a_hundred_contenders_of_whom_many_die_hold_it_one_at_a_time(cluster: FakeCluster) -> None:
     """Some are cancelled, some lose their lease, while they wait or hold."""
 
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
@@ -402,7 +402,7 @@ def test_an_election(cluster: FakeCluster) -> None:
     play(cluster, scenario)
 
 
-def test_g12_who_leads_no_more_and_has_not_heard_of_it_proclaims_nothing(cluster: FakeCluster) -> None:
+def test_who_leads_no_more_and_has_not_heard_of_it_proclaims_nothing(cluster: FakeCluster) -> None:
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         leadership = await client.election("/chief").campaign("a")
 

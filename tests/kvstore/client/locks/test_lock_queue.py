@@ -35,7 +35,7 @@ def test_the_first_holds_and_each_other_waits_for_the_one_right_before_it() -> N
 
 
 @pytest.mark.parametrize("seed", draws(range(5)))
-def test_g13_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order(seed: int) -> None:
+def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order(seed: int) -> None:
     rng = random.Random(seed)
     store = Store()
     alive = {contender.id: contender for contender in (Contender(store) for _ in range(CONTENDERS))}
@@ -64,7 +64,7 @@ def test_g13_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_o
     assert woken < 6 * CONTENDERS, "an end wakes more than the next one"
 
 
-def test_g13_an_end_between_the_look_and_the_watch_is_seen() -> None:
+def test_an_end_between_the_look_and_the_watch_is_seen() -> None:
     store = Store()
     first, second = queue(store, 2)
     late = Contender(store)
@@ -76,7 +76,7 @@ def test_g13_an_end_between_the_look_and_the_watch_is_seen() -> None:
     assert isinstance(late.step, Change) and late.step.key == first.place.key
 
 
-def test_g13_one_before_it_that_comes_again_and_goes_again_is_behind_it() -> None:
+def test_one_before_it_that_comes_again_and_goes_again_is_behind_it() -> None:
     store = Store()
     first, second, third = queue(store, 3)
     for _ in range(2):
@@ -194,7 +194,7 @@ def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_la
         steps.send(False)
 
 
-def test_g12_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
+def test_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
     store = Store()
     first, second = queue(store, 2)
     key, token = first.place.key, first.place.token

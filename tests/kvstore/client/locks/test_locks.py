@@ -344,7 +344,7 @@ def test_a_holder_whom_nobody_answers_has_lost_it(cluster: FakeCluster, client: 
         cluster.unmute(name)
 
 
-def test_g7_a_token_keeps_out_who_has_lost_the_lock_and_does_not_know(client: Client, other: Client) -> None:
+def test_a_token_keeps_out_who_has_lost_the_lock_and_does_not_know(client: Client, other: Client) -> None:
     """Without it the late write is done: a lock alone protects nothing."""
     late = client.lock("/lock").acquire()
     guarded, unguarded = Operation.put("/guarded", "late"), Operation.put("/unguarded", "late")
@@ -442,7 +442,7 @@ def test_an_election_from_campaign_to_resignation(client: Client, other: Client)
         assert election.leader() is None
 
 
-def test_g12_who_leads_no_more_can_neither_proclaim_nor_resign(client: Client, other: Client) -> None:
+def test_who_leads_no_more_can_neither_proclaim_nor_resign(client: Client, other: Client) -> None:
     late = client.election("/chief").campaign("late")
     other.delete(late.key)
     with other.election("/chief").campaign("new") as leadership:

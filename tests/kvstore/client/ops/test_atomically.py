@@ -160,7 +160,7 @@ def test_one_that_never_succeeds_ends_at_its_deadline(client, other, client_cloc
     assert client.get("/n").value == str(caught.value.attempts).encode()
 
 
-def test_g1_a_lost_answer_is_no_conflict(cluster, client):
+def test_a_lost_answer_is_no_conflict(cluster, client):
     """The commit comes again in its session, and is answered as the first time. The function runs once."""
     client.put("/n", "1")
     runs = []

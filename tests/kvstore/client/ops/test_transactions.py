@@ -163,7 +163,7 @@ def test_what_cannot_be_is_refused_before_anything_is_sent() -> None:
         transaction_call(Tree((), large))
 
 
-def test_g1_a_transaction_whose_answer_is_lost_is_applied_once(cluster: FakeCluster) -> None:
+def test_a_transaction_whose_answer_is_lost_is_applied_once(cluster: FakeCluster) -> None:
     """It comes again, with the same session and sequence, and is answered as the first time."""
     with Client(cluster.endpoints) as client:
         client.put("/n", "0")
