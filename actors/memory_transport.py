@@ -277,7 +277,7 @@ class MemoryTransport:
             self._counters.report("peer_frame_too_large", f"peer={node} bytes={len(frame)}")
             return False
         if endpoint is None or endpoint not in self._network._ports:
-            self._counters.report("peer_unreachable", f"peer={node}")
+            self._counters.report_unreachable(node)
             return False
         self._network.route(MemoryFrame("peer", self._node, node, endpoint, (header, frame)))
         return True

@@ -404,7 +404,7 @@ class ZeroMqTransport:
             return False
         peer = self._peers.get(node)
         if peer is None:
-            self._counters.report("peer_unreachable", f"peer={node}")
+            self._counters.report_unreachable(node)
             return False
         try:
             # Only a first part can find a queue full, so a frame goes whole or not at all.
@@ -415,7 +415,7 @@ class ZeroMqTransport:
             # There is no connection, or its queue is full.
             self._look_at_connection(node)
             self._mend(node)
-            self._counters.report("peer_unreachable", f"peer={node}")
+            self._counters.report_unreachable(node)
             return False
         if not is_express:
             peer.has_sent_ordinary = True

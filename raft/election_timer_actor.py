@@ -180,6 +180,8 @@ class ElectionActor(Actor):
         """Warn of slow votes: only once, and only if this node leads after a campaign of its own."""
         if self._campaigned_at is None or self._has_told_of_slow_votes:
             return
+        if self._term == 1:
+            return  # a founder holds its first vote back while it waits for the other founders
         took_seconds = now - self._campaigned_at
         if took_seconds > SLOW_VOTES * self._election_timeout_seconds:
             self._has_told_of_slow_votes = True

@@ -6,6 +6,7 @@ takes no more, and "stopped" when its actor was stopped.
 
 from __future__ import annotations
 
+import logging
 import signal
 import sys
 from collections.abc import Callable
@@ -46,6 +47,7 @@ class Talker(Actor):
 
 
 def main() -> None:
+    logging.basicConfig(level=logging.INFO)
     codec = Codec()
     codec.register(1, Note, remote=True)
     # Heartbeats so rare that they cannot be what ends a connection to a peer that is stopped.

@@ -220,5 +220,6 @@ def test_a_sender_keeps_the_storage_id_of_its_frame_when_another_one_is_let_in()
 
 
 def test_the_link_of_a_call_is_logged_without_its_nul_byte(caplog: pytest.LogCaptureFixture) -> None:
-    Runs().counters.report("peer_unreachable", "peer=\0tcp://n2:7101")
+    caplog.set_level("INFO")
+    Runs().counters.report_unreachable("\0tcp://n2:7101")
     assert "peer=tcp://n2:7101" in caplog.text

@@ -282,6 +282,7 @@ def test_a_new_leader_tells_once_that_its_votes_took_long(caplog: pytest.LogCapt
         world.tell(RoleChanged("leader", term + 1, "a"))
 
     world = make()
+    lead(world, 0, TIMEOUT * 0.8)  # founders wait for each other
     lead(world, 1, TIMEOUT / 2)
     world.tell(RoleChanged("follower", 3, "b"))
     world.seconds += TIMEOUT

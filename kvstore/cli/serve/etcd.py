@@ -102,20 +102,19 @@ def etcd(
     former ones stay in use, and the log says certificate_refused. SIGTERM ends streams at once, and gives
     other calls two seconds.
     """
-    from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
+    from kvstore.cli.serve.startup import begin_log, ending_signals, load_certificate, open_port
     from kvstore.etcd.counters import CallCounters
     from kvstore.etcd.proxy import Proxy
     from kvstore.etcd.server.server import MAX_CONNECTIONS, Server
     from kvstore.etcd.server.workers import Processes
     from kvstore.etcd.services.table import BY_PATH
-    from kvstore.process.logs import configure
     from kvstore.process.loop import ending_if_stuck, new_loop
     from kvstore.process.open_files import connections_of_proxy
 
     needs_login = _needs_login(invocation)
     may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
     danger = "" if may_be_open else _DANGER_OF_LOGINS if needs_login else _DANGER
-    configure(f"{beside}/etcd" if beside else "etcd", log_level, log_format)
+    begin_log("etcd", beside, log_level, log_format)
     certificate = load_certificate(tls_cert, tls_key, tls_client_ca)
     most_connections = connections_of_proxy(MAX_CONNECTIONS)
     ending = ending_signals()

@@ -112,10 +112,10 @@ def http(ctx: click.Context, /, log_format: str, log_level: str, **flags: Any) -
 
     if remedy := remedy_if_missing():
         raise click.ClickException(f"this command needs more packages: {remedy}")
-    from kvstore.process.logs import configure
+    from kvstore.cli.serve.startup import begin_log
     from kvstore.process.open_files import raise_open_files
 
-    configure(f"{flags['beside']}/http" if flags["beside"] else "http", log_level, log_format)
+    begin_log("http", flags["beside"], log_level, log_format)
     raise_open_files()
     _run(ctx.obj, **flags)
 

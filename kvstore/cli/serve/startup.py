@@ -1,4 +1,4 @@
-"""How `assent etcd` and `assent http` begin: which signals end them, where they listen, and with which TLS.
+"""How `assent etcd` and `assent http` begin: their log, their signals, where they listen, and with which TLS.
 
 Like a node, they wait until the host name in their address resolves to this machine. Before that, nobody can
 tell whether other machines will reach them.
@@ -21,6 +21,17 @@ if TYPE_CHECKING:
     from kvstore.protocol.endpoints import Endpoint
 
 log = logging.getLogger("assent.processes")
+
+QUIET_OUTAGE_SECONDS = 5.0  # longer than an election, and than the stop of a whole cluster
+
+
+def begin_log(server: str, beside: str | None, level: str, format_name: str) -> None:
+    """`beside` is the node that runs this process, if one does."""
+    from kvstore.client import logger
+    from kvstore.process.logs import configure
+
+    logger.quiet_outage_seconds = QUIET_OUTAGE_SECONDS
+    configure(f"{beside}/{server}" if beside else server, level, format_name)
 
 
 def ending_signals() -> set[signal.Signals]:

@@ -622,7 +622,7 @@ class ClientCore:
         if link is None or (self.links.needs_leader and link is not self.links.leader()):
             self.links.begin_search(now)
             if link is None and self.state is State.CONNECTED:
-                self._standing.set(State.SUSPENDED)
+                self._standing.note_loss(now)
             return
         if self.links.search_at is not None:
             self.links.end_search()
@@ -651,6 +651,7 @@ class ClientCore:
 
     def on_time(self, now: float) -> None:
         """Does what is due, and sends what can be sent."""
+        self._standing.on_time(now)
         if due := self._pending_calls.due(now):
             self._expire_all(due, now)
         if self._paused_until and now >= self._paused_until:

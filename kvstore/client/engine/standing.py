@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
+from kvstore.client import logger
 from kvstore.client.engine.timeouts import DEAD_SECONDS
 from kvstore.client.logger import client_log, log_loss
 from kvstore.client.results import State
@@ -29,6 +30,7 @@ class Standing:
         self._doubted_term = 0
         self._endpoints = ",".join(endpoints)
         self._has_told_of_loss = False  # in the log, and not yet of the recovery
+        self._tell_at: float | None = None  # of the present outage; None: there is none, or the log has it
         self._refused_at: float | None = None  # the first refusal of the key since a leader was in reach
         self._has_told_of_refusal = False
 
@@ -57,15 +59,25 @@ class Standing:
         if self.state is State.SUSPENDED and (term > self._doubted_term or now >= self.doubted_until):
             self.set(State.CONNECTED)
 
+    def note_loss(self, now: float) -> None:
+        """No leader is within reach any more."""
+        self.set(State.SUSPENDED)
+        self._tell_at = now + logger.quiet_outage_seconds
+        self.on_time(now)
+
+    def on_time(self, now: float) -> None:
+        """Needs no deadline of its own: during an outage, the search for a leader has one."""
+        if self._tell_at is not None and now >= self._tell_at:
+            self._tell_at, self._has_told_of_loss = None, True
+            log_loss("event=cluster_lost endpoints=%s reason='no leader is within reach'", self._endpoints)
+
     def set(self, state: State) -> None:
         """Neither the first connection nor the end of an idle session is news for the log."""
         if state is self.state:
             return
-        if state is State.SUSPENDED:
-            self._has_told_of_loss = True
-            log_loss("event=cluster_lost endpoints=%s reason='no leader is within reach'", self._endpoints)
-        elif state is State.CONNECTED and self._has_told_of_loss:
-            self._has_told_of_loss = False
-            log_loss("event=cluster_recovered endpoints=%s", self._endpoints)
+        if state is State.CONNECTED:
+            if self._has_told_of_loss:
+                log_loss("event=cluster_recovered endpoints=%s", self._endpoints)
+            self._tell_at, self._has_told_of_loss = None, False
         self.state = state
         self.changes.append(state)

@@ -79,6 +79,22 @@ def test_an_outage_is_told_once(fault, deadline_seconds, caplog):
     assert [line.split()[0] for line in caplog.messages] == ["event=cluster_lost", "event=cluster_recovered"]
 
 
+@pytest.mark.parametrize(("seconds", "told"), [(3.0, []), (60.0, ["cluster_lost", "cluster_recovered"])])
+def test_a_server_logs_only_an_outage_that_lasts_even_if_nobody_calls(seconds, told, caplog, monkeypatch):
+    monkeypatch.setattr("kvstore.client.logger.quiet_outage_seconds", 5.0)
+    desk = Desk().started()
+    for name in "abc":
+        desk.lose(name)
+    assert desk.core.state is State.SUSPENDED
+    for _ in range(int(seconds * 10)):
+        assert desk.core.next_deadline() is not None
+        desk.pass_time(0.1)
+    for name in "abc":
+        desk.connect(name)
+    assert last_of_gets(desk, 1.0).error is None
+    assert [line.split()[0].removeprefix("event=") for line in caplog.messages] == told
+
+
 def test_a_program_that_waits_for_the_state_before_it_calls_again_does_not_wait_for_ever():
     desk = Desk().started()
     last_of_gets(desk, 0.25, refusing="abc")
