@@ -111,7 +111,7 @@ hooks: $(VENV)/.tool-pre-commit
 
 workflows: $(VENV)/actionlint/bin/actionlint
 	$< -shellcheck $(<D)/shellcheck
-	$(<D)/shellcheck .ci/run bin/assent
+	$(<D)/shellcheck .ci/run bin/assent bin/run-module
 
 # One file serves all systems, and all versions of Python from the lowest on.
 constraints: $(VENV)/.tool-uv

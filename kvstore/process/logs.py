@@ -19,6 +19,9 @@ from typing import TextIO
 
 from kvstore.process import journal
 
+# The nodes of the Procfile have it, because honcho puts a time before each line. It is no setting.
+UNTIMED_VARIABLE = "ASSENTD_UNTIMED_LOG"
+
 _OUR_LOGGERS = ("assent", "actors", "raft", "kvstore")
 _QUOTED = re.compile(r"""b?(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")""")  # as repr() writes it
 _PAIR = re.compile(rf"(\w+)=({_QUOTED.pattern}(?!\S)|\S+)")
@@ -35,10 +38,13 @@ class KeyValueFormatter(logging.Formatter):
     def __init__(self, node: str) -> None:
         super().__init__()
         self._node = node
+        self._has_time = UNTIMED_VARIABLE not in os.environ
 
     def format(self, record: logging.LogRecord) -> str:
         name = record.name.removeprefix("assent.")
-        line = f"{_timestamp(record)} {record.levelname} {self._node} {name} {_message(record, _hidden)}"
+        line = f"{record.levelname} {self._node} {name} {_message(record, _hidden)}"
+        if self._has_time:
+            line = f"{_timestamp(record)} {line}"
         if record.exc_info:  # indented, so that the text of an error cannot pass for a line of the log
             line = "\n  ".join([line, *self.formatException(record.exc_info).splitlines()])
         return line

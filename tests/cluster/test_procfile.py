@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.request import urlopen
 
 import psutil
 import pytest
@@ -42,24 +45,38 @@ def honcho(directory):
         process.wait(WAIT_SECONDS)
 
 
-def test_a_killed_node_comes_back_and_ctrl_c_ends_all(tmp_path):
-    def starts(name):
-        return [int(pid) for pid in re.findall(rf"{name}\.1 .*started pid=(\d+) client=", log.read_text())]
+def test_a_node_comes_back_even_without_its_directory_and_ctrl_c_ends_all(tmp_path):
+    def pid_of(name):
+        return int((data / name / "lock").read_text())
 
-    log = tmp_path / "log"
+    def voters():
+        statuses = client.status_all().values()
+        return {each.node: each.storage_id for each in statuses if each and each.is_counted}
+
+    log, data = tmp_path / "log", tmp_path / "data"
     with honcho(tmp_path) as (process, endpoints), Client(endpoints, timeout_seconds=WAIT_SECONDS) as client:
-        client.put("/signal", "none")
-        for name, number in (("n1", signal.SIGKILL), ("n2", signal.SIGTERM)):
-            os.kill(int((tmp_path / "data" / name / "lock").read_text()), number)
-            client.put("/signal", number.name)
-            wait_for(lambda name=name: len(starts(name)) == 2, log.read_text)
-        assert client.get("/signal").value == b"SIGTERM"
-        assert len(starts("n3")) == 1
+        [page] = wait_for(
+            lambda: re.findall(r"is ready. Its web UI is at (\S+)", log.read_text()), log.read_text
+        )
+        first, untouched = voters(), pid_of("n3")
+        assert len(first) == 3
+        with urlopen(f"{page}api/session", timeout=WAIT_SECONDS) as reply:
+            assert json.load(reply)["may_edit"]
+        client.put("/greeting", "hello")
+        os.kill(pid_of("n1"), signal.SIGKILL)
+        shutil.rmtree(data / "n1")
+        wait_for(lambda: voters().get("n1") not in (None, first["n1"]), log.read_text)
+        shutil.rmtree(data / "n2")  # while it runs
+        wait_for(lambda: voters().get("n2") not in (None, first["n2"]), log.read_text)
+        assert client.get("/greeting").value == b"hello"
+        assert pid_of("n3") == untouched
+        nodes = [pid_of(name) for name in first]
         process.send_signal(signal.SIGINT)
         assert process.wait(WAIT_SECONDS) == 130
-    nodes = [starts(name)[-1] for name in ("n1", "n2", "n3")]
     wait_for(lambda: not any(map(psutil.pid_exists, nodes)), log.read_text)
-    assert log.read_text().count("It starts again") == 2
+    assert re.search(
+        r"(?m)^[\d:]+ n\d\.1 +\| WARNING n\d seeds event=rebuild_begun member=n1", log.read_text()
+    )
 
 
 def test_a_node_that_cannot_start_ends_all_with_its_reason(tmp_path):
@@ -69,4 +86,4 @@ def test_a_node_that_cannot_start_ends_all_with_its_reason(tmp_path):
         assert process.wait(WAIT_SECONDS) != 0
     said = (tmp_path / "log").read_text()
     assert re.search(r"n2\.1 .*data/n2", said)
-    assert "It starts again" not in said
+    assert "It starts again" not in said and "is ready" not in said

@@ -525,7 +525,8 @@ def test_a_circle_is_seen():
 
 def test_the_launcher_runs_the_command_line_and_nothing_else():
     """It is a shell script: a second Python before the right one would double the start-up time."""
-    assert re.findall(r"\S*kvstore\S*|-m \S+", source(Path("bin/assent"))) == ["-m assentd"]
+    scripts = source(Path("bin/assent")) + source(Path("bin/run-module"))
+    assert re.findall(r'\S*kvstore\S*|-m \S+|run-module" \S+', scripts) == ['run-module" assentd', '-m "$@"']
 
 
 @pytest.mark.parametrize(

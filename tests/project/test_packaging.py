@@ -67,7 +67,7 @@ def test_msgpack_has_its_c_extension() -> None:
     assert tuple(map(int, lowest.split("."))) >= (1, 0, 4)
 
 
-@pytest.mark.parametrize("name", ["bin/assent", ".ci/run"])
+@pytest.mark.parametrize("name", ["bin/assent", "bin/restart-if-killed", "bin/run-module", ".ci/run"])
 def test_what_is_meant_to_be_run_can_be_run(name: str) -> None:
     assert os.access(ROOT / name, os.X_OK)
 
@@ -78,9 +78,11 @@ def test_the_build_machine_runs_the_tests() -> None:
 
 def _procfile() -> list[NodeSettings]:
     nodes = []
-    for line in (ROOT / "Procfile").read_text().splitlines():
+    *lines, ready = (ROOT / "Procfile").read_text().splitlines()
+    for line in lines:
         name, _, command = line.partition(":")
-        words = shlex.split(command)
+        *words, last = shlex.split(command)
+        assert last == "--http-edit"
         # Without exec a signal and an exit code would be the shell's.
         assert words[:4] == ["exec", "bin/restart-if-killed", "bin/assent", "node"]
         flags = {
@@ -90,13 +92,14 @@ def _procfile() -> list[NodeSettings]:
         settings = load_settings(flags, {})
         assert settings.name == name
         nodes.append(settings)
+    assert ready.split()[-2:] == [LOCAL_CLUSTER, nodes[0].http]
     return nodes
 
 
 def test_the_procfile_is_one_cluster_of_three_that_the_command_line_finds() -> None:
     nodes = _procfile()
     assert [node.name for node in nodes] == ["n1", "n2", "n3"]
-    assert len({node.cluster_id for node in nodes}) == 1
+    assert {node.seeds for node in nodes} == {tuple(node.peer for node in nodes)}
     assert ",".join(node.client for node in nodes) == LOCAL_CLUSTER
     assert [node.peer for node in nodes] == [f"tcp://127.0.0.1:710{number}" for number in (1, 2, 3)]
     assert [node.watch for node in nodes] == [f"tcp://127.0.0.1:720{number}" for number in (1, 2, 3)]

@@ -1,20 +1,26 @@
 """Where the nodes of a cluster on one machine listen and keep their data: a folder for each, and three ports.
 
 `assent up` starts such a cluster, and `assent node` without settings runs one with one node. The first start
-decides how many nodes there are, and at which ports. Later starts read that from the data.
+decides how many nodes there are, and at which ports. Later starts read that from the data, or else from
+the file `cluster.json`: a node that was rebuilt has no list of the first members.
 """
 
 from __future__ import annotations
 
+import json
+import os
 import shutil
 import socket
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
+from kvstore.durable_files import durable_file
 from kvstore.http.optional_packages import remedy_if_missing
+from kvstore.protocol.admin import split_address
 from kvstore.protocol.endpoints import parse_endpoint
 from raft.disk.data_directory import read_founding
 from raft.storage import StorageError
@@ -23,6 +29,7 @@ DEFAULT_DIRECTORY = Path("assent-data")
 FIRST_PORT = 7001
 MAX_NODES = 5
 _HOST = "127.0.0.1"
+_LAYOUT_NAME, _LAYOUT_FORMAT = "cluster.json", 1
 # If clients connect to port N of a node, the other nodes connect to N + 100, and watchers to N + 200.
 _PEER_PORTS, _WATCH_PORTS = 100, 200
 HIGHEST_FIRST_PORT = 65_535 - _WATCH_PORTS - 8
@@ -57,14 +64,23 @@ class LocalCluster:
     def settings(self, name: str) -> dict[str, str]:
         """Returns the settings of `assent node` for the node `name`."""
         number = self.names.index(name)
+        if self.size == 1:  # nobody could rebuild it, and without seeds it starts at once
+            finding = {"cluster": f"{name}={self.members[name]}"}
+        else:
+            finding = {"peer": self.members[name], "seeds": ",".join(self.members.values())}
         return {
             "name": name,
             "data_dir": str(self.directory / name),
-            "cluster": ",".join(f"{member}={endpoint}" for member, endpoint in self.members.items()),
+            **finding,
             "client": self._endpoint(number),
             "watch": self._endpoint(number + _WATCH_PORTS),
             **({"keys": str(self.cluster_keys_file)} if self.is_encrypted else {}),
         }
+
+    def write_layout(self) -> None:
+        layout = {"format": _LAYOUT_FORMAT, "nodes": self.size, "port": self.first_port}
+        with durable_file(self.directory / _LAYOUT_NAME, mode=0o644) as file:
+            file.write(f"{json.dumps(layout)}\n".encode())
 
     @property
     def cluster_keys_file(self) -> Path:
@@ -115,21 +131,21 @@ class LocalCluster:
         """Where the nodes can serve metrics, health and the page now, by name."""
         return {} if remedy_if_missing() else _free_addresses(self.http_ports)
 
-    def about_pages(self, addresses: Mapping[str, str]) -> str:
-        """Returns the message for users about the web pages. `addresses` are by node name."""
+    def about_pages(self, addresses: Mapping[str, str]) -> list[str]:
+        """Returns what users need to know of the web UI, beyond its `addresses`, which are by node name."""
         if remedy := remedy_if_missing():
-            return f"To see the cluster in a browser, run this and start the nodes again: {remedy}"
+            return [f"To see the cluster in a browser, run this and start the nodes again: {remedy}"]
         lines = []
-        if addresses:
-            lines.append(
-                f"In a browser: {' or '.join(f'http://{address}' for address in addresses.values())}"
-            )
         if addresses and self.is_encrypted:
-            lines.append("To log in there: assent user add NAME --admin && assent user password NAME")
+            lines.append("To log in to the web UI: assent user add NAME --admin && assent user password NAME")
         for name, port in self.http_ports.items():
             if name not in addresses:
                 lines.append(f"Port {port} is taken, so {name} serves no browsers.")
-        return "\n".join(lines)
+        return lines
+
+    def has_lost_directory(self, name: str) -> bool:
+        """True if the node's directory is gone, and other nodes can fill a new one."""
+        return self.size > 1 and not (self.directory / name).exists() and os.access(self.directory, os.W_OK)
 
     def log_file(self, name: str) -> Path:
         return self.directory / f"{name}.log"
@@ -148,7 +164,7 @@ class LocalCluster:
             if (self.directory / name).exists():  # a user may have moved it away
                 shutil.rmtree(self.directory / name)
             self.log_file(name).unlink(missing_ok=True)
-        for file in (self.cluster_keys_file, self.root_keys_file):
+        for file in (self.cluster_keys_file, self.root_keys_file, self.directory / _LAYOUT_NAME):
             file.unlink(missing_ok=True)
 
     def _endpoint(self, offset: int) -> str:
@@ -169,13 +185,22 @@ def _is_free(port: int) -> bool:
     return True
 
 
+def _read_layout(directory: Path) -> LocalCluster | None:
+    with suppress(OSError, ValueError):
+        match json.loads((directory / _LAYOUT_NAME).read_bytes()):
+            case {"format": number, "nodes": int(size), "port": int(port)} if number == _LAYOUT_FORMAT:
+                if 1 <= size <= MAX_NODES and 0 < port <= HIGHEST_FIRST_PORT:
+                    return LocalCluster(directory, size, port)
+    return None
+
+
 def existing_cluster(directory: Path) -> LocalCluster | None:
     """Returns the cluster whose data is in `directory`. One node's data is enough: others may be lost.
 
     Raises a usage error if the data is that of another cluster, or damaged.
     """
     damage = None
-    is_empty = True
+    is_empty, lists_members = True, False
     for name in LocalCluster(directory, MAX_NODES, FIRST_PORT).names:
         try:
             founding = read_founding(directory / name)
@@ -184,11 +209,14 @@ def existing_cluster(directory: Path) -> LocalCluster | None:
             continue
         if founding is not None:
             is_empty = False
-            members = founding.members or {}
+            members = {name: split_address(address)[0] for name, address in (founding.members or {}).items()}
+            lists_members = lists_members or bool(members)
             first_peer_port = parse_endpoint(members["n1"]).port if "n1" in members else 0
             found = LocalCluster(directory, len(members), first_peer_port - _PEER_PORTS)
             if members and found.members == members:
                 return found
+    if not (is_empty or lists_members) and (noted := _read_layout(directory)):
+        return noted
     if damage is not None:
         raise click.UsageError(f"{damage}\nChoose another --data-dir.")
     if not is_empty:

@@ -128,6 +128,8 @@ def _defaults(single: LocalCluster) -> dict[str, str]:
 
 
 def _greet(single: LocalCluster, settings: NodeSettings) -> None:
+    from kvstore.http.optional_packages import remedy_if_missing
+
     click.echo(f"A single node, with its data in {single.directory}")
     click.echo("In another terminal: assent put /greeting hello")
     if settings.etcd:
@@ -135,4 +137,7 @@ def _greet(single: LocalCluster, settings: NodeSettings) -> None:
         click.echo(f"Or: etcdctl --endpoints={scheme}{settings.etcd} put /greeting hello")
     else:
         click.echo(f"Port {single.etcd_ports['n1']} is taken, so clients of etcd are not served.")
-    click.echo(single.about_pages({"n1": settings.http} if settings.http else {}))
+    if settings.http and not remedy_if_missing():
+        click.echo(f"In a browser: http://{settings.http}")
+    for line in single.about_pages({"n1": settings.http} if settings.http else {}):
+        click.echo(line)

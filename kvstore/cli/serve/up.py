@@ -5,13 +5,12 @@ from __future__ import annotations
 import fcntl
 import os
 import signal
-import socket
 import subprocess
+import sys
 import time
 from collections.abc import Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -23,20 +22,28 @@ from kvstore.cli.serve.local_cluster import (
     LocalCluster,
     existing_cluster,
 )
+from kvstore.cli.serve.readiness import (
+    LOOK_SECONDS,
+    SERVE_SECONDS,
+    await_voters,
+    ready_line,
+    takes_connections,
+)
 from kvstore.durable_files import make_durable_directory
 from kvstore.errors import AssentError
 from kvstore.process.child_python import python_command, python_environment
 
-if TYPE_CHECKING:
-    from kvstore.client import Client
-
-SERVE_SECONDS = 30.0
 STOP_SECONDS = 5.0
-_LOOK_SECONDS = 0.1
 _RESTART_SECONDS = 1.0  # after a node was killed
 _LOG_LINES = 5  # shown of a node that ended by itself
 # These would lead the nodes to another cluster. Other settings in the environment hold for all nodes.
-_NOT_FOR_THESE_NODES = ("ASSENT_CONFIG", "ASSENT_JOIN", "ASSENT_NODE_KEYS")
+_NOT_FOR_THESE_NODES = (
+    "ASSENT_CLUSTER",
+    "ASSENT_CLUSTER_TOKEN",
+    "ASSENT_CONFIG",
+    "ASSENT_JOIN",
+    "ASSENT_NODE_KEYS",
+)
 
 
 @click.command("up")
@@ -67,7 +74,8 @@ def up(
 ) -> None:
     """Run a cluster on this machine until Ctrl-C, to try Assent or to develop with it.
 
-    A node that is killed starts again. So `kill -9` shows how a failure affects your program.
+    A node that is killed starts again. So `kill -9` shows how a failure affects your program. If you also
+    delete its directory, the other nodes rebuild it.
 
     Other nodes and watchers connect to ports 100 and 200 higher than clients, and browsers to ports 300
     higher. etcd clients connect to 2379, 22379 and so on, or with --port to ports 400 higher.
@@ -76,12 +84,15 @@ def up(
     directory = data_dir.absolute()
     with _alone_in(directory):
         cluster = _prepare(directory, size, port, clean)
+        cluster.write_layout()
         if encrypt or cluster.is_encrypted:
             cluster.make_keys()
         etcd_addresses, pages = cluster.etcd_addresses(), cluster.http_addresses()
         with _Nodes(cluster, {"etcd": etcd_addresses, "http": pages}) as running:
+            if sys.stderr.isatty():  # a script takes the first line for the sign of readiness
+                click.echo("The cluster starts. That takes a few seconds.", err=True)
             running.await_service()
-            _greet(cluster, pages)
+            _greet(cluster, pages, running.names())
             ctx.exit(running.watch_over(Proxies(cluster, etcd_addresses)))
 
 
@@ -136,12 +147,14 @@ def _check_ports(cluster: LocalCluster) -> None:
         )
 
 
-def _greet(cluster: LocalCluster, pages: dict[str, str]) -> None:
+def _greet(cluster: LocalCluster, pages: dict[str, str], running: list[str]) -> None:
     default = cluster.first_port == FIRST_PORT and cluster.size <= 3
     endpoints = ",".join(cluster.endpoints)
+    ready = ready_line([pages[name] for name in running if name in pages])
     click.echo(f"Serving at {endpoints}")
     click.echo(f"Data and logs are in {cluster.directory}")
-    click.echo(cluster.about_pages(pages))
+    for line in (ready, *cluster.about_pages(pages)):
+        click.echo(line)
     click.echo("Ctrl-C stops the cluster.")
     click.echo("\nIn another terminal:")
     if cluster.is_encrypted:
@@ -172,7 +185,7 @@ class Proxies:
         if not self._awaited:
             return
         for name, address in list(self._awaited.items()):
-            if _takes_connections(address):
+            if takes_connections(address):
                 self._ready[name] = self._awaited.pop(name)
         silent = [name for name in self._awaited if name in running]
         if silent and time.monotonic() < self._until:
@@ -193,16 +206,6 @@ class Proxies:
             click.echo("  assent user password app")
         addresses = ",".join(self._ready[name] for name in self._cluster.names if name in self._ready)
         click.echo(f"  etcdctl {login}--endpoints={addresses} get /greeting")
-
-
-def _takes_connections(address: str) -> bool:
-    host, _, port = address.rpartition(":")
-    try:
-        with socket.create_connection((host, int(port)), _LOOK_SECONDS) as connection:
-            # The system may choose this very port for the client's end. Then it has reached itself.
-            return bool(connection.getsockname() != connection.getpeername())
-    except OSError:
-        return False
 
 
 class _Nodes:
@@ -270,25 +273,13 @@ class _Nodes:
                     ended = [name for name, process in self._processes.items() if process.poll() is not None]
                     if 2 * len(ended) >= self._cluster.size or time.monotonic() > until:
                         raise click.ClickException(self._why(ended)) from None
-            while (late := self._late(client)) and time.monotonic() < until:
-                time.sleep(_LOOK_SECONDS)
+            late = await_voters(client, self.names, self._cluster.size, until)
         for name in late:
             click.echo(f"{name} does not count as a voter yet. {self._end_of_log(name)}", err=True)
 
-    def _late(self, client: Client) -> list[str]:
-        """Returns the running nodes that have yet to count, except those that need an operator for it."""
-        running = [name for name, process in self._processes.items() if process.poll() is None]
-        statuses = [each for each in client.status_all(timeout_seconds=0.5).values() if each is not None]
-        left_out = {
-            each.node
-            for each in statuses
-            if each.fenced or each.refused_by or each.member not in ("voter", "waiting")
-        }
-        is_one_missing = bool(left_out) or len(running) < self._cluster.size  # its id may never be known
-        counted = {
-            each.node for each in statuses if each.is_counted and (not each.unrecorded or is_one_missing)
-        }
-        return [name for name in running if name not in counted | left_out]
+    def names(self) -> list[str]:
+        """Returns the nodes that run now."""
+        return [name for name, process in self._processes.items() if process.poll() is None]
 
     def _why(self, ended: list[str]) -> str:
         if not ended:
@@ -304,7 +295,7 @@ class _Nodes:
         return "\n  ".join([f"The end of {file}:", *lines])
 
     def watch_over(self, proxies: Proxies) -> int:
-        """Restarts nodes that are killed. Returns an exit code when no node is left."""
+        """Restarts nodes that are killed or lose their directory. Returns an exit code when none is left."""
         while self._processes or self._restart_at:
             proxies.look(self._processes)
             for name, process in list(self._processes.items()):
@@ -315,11 +306,14 @@ class _Nodes:
                 if code < 0:
                     click.echo(f"{name} was ended by {signal.Signals(-code).name} and starts again")
                     self._restart_at[name] = time.monotonic() + _RESTART_SECONDS
+                elif code == exit_codes.DISK_FAILED and self._cluster.has_lost_directory(name):
+                    click.echo(f"{name} has lost its directory and starts again")
+                    self._restart_at[name] = time.monotonic() + _RESTART_SECONDS
                 else:
                     click.echo(f"{name} has ended with code {code}. {self._end_of_log(name)}", err=True)
             for name, at in list(self._restart_at.items()):
                 if time.monotonic() >= at:
                     del self._restart_at[name]
                     self._start(name)
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(LOOK_SECONDS)
         return exit_codes.GENERAL

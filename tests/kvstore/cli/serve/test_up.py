@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -73,6 +74,16 @@ def line_that_begins(process: subprocess.Popen[str], beginning: str) -> str:
     raise AssertionError(f"it ended and never said {beginning!r}")
 
 
+def stopped_cluster(terminal: Terminal) -> LocalCluster:
+    """Runs three nodes once. A first start needs them all, and later ones need two."""
+    cluster = LocalCluster(terminal.directory / "assent-data", 3, free_port_for(3))
+    process = terminal.start("up", "--port", str(cluster.first_port))
+    line_that_begins(process, "Serving at ")
+    process.terminate()
+    assert process.wait(WAIT_SECONDS) == 0
+    return cluster
+
+
 def page_at(url: str) -> bytes:
     """Returns it as soon as it is served, which may be a moment after the nodes are."""
     until = time.monotonic() + WAIT_SECONDS
@@ -97,8 +108,9 @@ def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal)
     endpoints = line_that_begins(process, "Serving at ")
     directory = Path(line_that_begins(process, "Data and logs are in "))
     assert directory == terminal.directory / "assent-data"
-    pages = line_that_begins(process, "In a browser: ").split(" or ")
-    assert pages == [f"http://127.0.0.1:{port + 300 + number}" for number in range(3)]
+    pages = [f"http://127.0.0.1:{port + 300 + number}" for number in range(3)]
+    assert line_that_begins(process, "The cluster is ready. Its web UI is at ") == f"{pages[0]}/"
+    socket.create_connection(("127.0.0.1", port + 300)).close()
     assert b"<title>Assent</title>" in page_at(pages[2])
     assert b'"may_edit": true' in page_at(f"{pages[2]}/api/session")
     command = line_that_begins(process, "  etcdctl --endpoints=")
@@ -130,8 +142,8 @@ def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal)
 
 @pytest.mark.full
 def test_a_cluster_is_announced_only_when_its_slowest_node_counts(terminal: Terminal) -> None:
-    port = free_port_for(3)
-    process = terminal.start("up", "--port", str(port))
+    port = stopped_cluster(terminal).first_port
+    process = terminal.start("up")
     children = psutil.Process(process.pid).children
     [slow] = wait_for(lambda: [child for child in children() if "--name=n3" in child.cmdline()])
     with Client(
@@ -144,6 +156,22 @@ def test_a_cluster_is_announced_only_when_its_slowest_node_counts(terminal: Term
             slow.resume()
         line_that_begins(process, "Serving at ")
         assert [each and each.is_counted for each in client.status_all().values()] == [True] * 3
+
+
+@pytest.mark.full
+def test_a_node_whose_directory_is_deleted_while_it_runs_is_rebuilt(terminal: Terminal) -> None:
+    process = terminal.start("up", "--port", str(free_port_for(3)))
+    endpoints = line_that_begins(process, "Serving at ").split(",")
+    with Client(endpoints, timeout_seconds=WAIT_SECONDS) as client:
+        revision = client.put("/greeting", "hello").revision
+        lost = client.status(endpoints[0]).storage_id
+        shutil.rmtree(terminal.directory / "assent-data" / "n1")
+
+        def is_rebuilt() -> bool:
+            now = client.status_all()[endpoints[0]]
+            return bool(now and now.storage_id != lost and now.is_counted and now.revision == revision)
+
+        wait_for(is_rebuilt)
 
 
 def refusal(terminal: Terminal, *arguments: str) -> str:
@@ -197,10 +225,8 @@ def test_an_encrypted_cluster_stays_one_until_its_data_is_deleted(
 
 @pytest.mark.full
 def test_a_damaged_node_leaves_the_others_and_a_killed_command_leaves_no_node(terminal: Terminal) -> None:
-    cluster = LocalCluster(terminal.directory / "assent-data", 3, free_port_for(3))
-    DataDirectory(
-        cluster.directory / "n1", f"{derive_cluster_id(cluster.members):016x}", "n1", members=cluster.members
-    ).close()
+    cluster = stopped_cluster(terminal)
+    shutil.rmtree(cluster.directory / "n2")
     (cluster.directory / "n2").mkdir()
     (cluster.directory / "n2" / "identity").write_bytes(b"damaged")
     process = terminal.start("up")
@@ -255,6 +281,17 @@ def test_a_cluster_is_known_by_any_of_its_nodes(tmp_path: Path) -> None:
     assert existing_cluster(tmp_path) == cluster
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "identity").write_bytes(b"damaged")
+    assert existing_cluster(tmp_path) == cluster
+    cluster.remove()
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_cluster_is_known_when_all_its_nodes_were_rebuilt(tmp_path: Path) -> None:
+    cluster = LocalCluster(tmp_path, 5, 8001)
+    cluster.write_layout()
+    assert (tmp_path / "cluster.json").read_text() == '{"format": 1, "nodes": 5, "port": 8001}\n'
+    assert existing_cluster(tmp_path) is None  # without data, any cluster may begin here
+    DataDirectory(tmp_path / "n2", "1", "n2", members={}).close()
     assert existing_cluster(tmp_path) == cluster
     cluster.remove()
     assert list(tmp_path.iterdir()) == []

@@ -1,0 +1,105 @@
+"""When a cluster on this machine is ready, and the line that says so, for `assent up` and the Procfile.
+
+The Procfile runs this module with the directory of the nodes, their endpoints, and the address of the web UI.
+"""
+
+from __future__ import annotations
+
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from kvstore.errors import AssentError
+from kvstore.http.optional_packages import remedy_if_missing
+from raft.disk.data_directory import read_founding
+from raft.storage import StorageError
+
+if TYPE_CHECKING:
+    from kvstore.client import Client
+
+SERVE_SECONDS = 30.0
+LOOK_SECONDS = 0.1
+_PAGE_SECONDS = 10.0
+
+
+def await_voters(client: Client, running: Callable[[], list[str]], size: int, until: float) -> list[str]:
+    """Waits until a node may be killed. Returns the nodes that still do not count at `until`."""
+    while (late := _late(client, running(), size)) and time.monotonic() < until:
+        time.sleep(LOOK_SECONDS)
+    return late
+
+
+def _late(client: Client, running: list[str], size: int) -> list[str]:
+    """Returns the running nodes that have yet to count, except those that need an operator for it."""
+    statuses = [each for each in client.status_all(timeout_seconds=0.5).values() if each is not None]
+    left_out = {
+        each.node
+        for each in statuses
+        if each.fenced
+        or each.refused_by
+        or each.member not in ("voter", "waiting")
+        or (each.waits_for and each.alarms)
+    }
+    is_one_missing = bool(left_out) or len(running) < size  # its id may never be known
+    counted = {each.node for each in statuses if each.is_counted and (not each.unrecorded or is_one_missing)}
+    return [name for name in running if name not in counted | left_out]
+
+
+def ready_line(pages: Sequence[str]) -> str:
+    """Waits for the web UI at the first of these addresses, which starts in a process of its own."""
+    until = time.monotonic() + _PAGE_SECONDS
+    while pages and time.monotonic() < until:
+        if takes_connections(pages[0]):
+            return f"The cluster is ready. Its web UI is at http://{pages[0]}/"
+        time.sleep(LOOK_SECONDS)
+    return "The cluster is ready."
+
+
+def takes_connections(address: str) -> bool:
+    host, _, port = address.rpartition(":")
+    try:
+        with socket.create_connection((host, int(port)), LOOK_SECONDS) as connection:
+            # The system may choose this very port for the client's end. Then it has reached itself.
+            return bool(connection.getsockname() != connection.getpeername())
+    except OSError:
+        return False
+
+
+def _serves(client: Client, folders: list[Path]) -> bool:
+    """Another cluster may have the ports. Then the nodes of these folders are about to fail."""
+    with suppress(AssentError, StorageError):
+        client.get("/", timeout_seconds=0.5)
+        own = {founding.cluster_id for founding in map(read_founding, folders) if founding}
+        return client.status(timeout_seconds=0.5).cluster_id in own
+    return False
+
+
+def _announce(directory: str, endpoints: str, page: str) -> None:
+    from kvstore.client import Client, logger
+
+    logger.losses_need_handler = True
+    names = [f"n{number}" for number, _ in enumerate(endpoints.split(","), 1)]
+    warn_at = time.monotonic() + SERVE_SECONDS
+    with Client(endpoints, keys="") as client:
+        while not _serves(client, [Path(directory, name) for name in names]):
+            if time.monotonic() >= warn_at:
+                warn_at = inf
+                print("The cluster does not serve yet. `assent status` may say why.", flush=True)
+            time.sleep(LOOK_SECONDS)
+        late = await_voters(client, lambda: names, len(names), time.monotonic() + SERVE_SECONDS)
+    for name in late:
+        print(f"{name} does not count as a voter yet. `assent status` may say why.")
+    print(ready_line([] if remedy_if_missing() else [page]), flush=True)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    _announce(*sys.argv[1:])
+    signal.pause()  # honcho stops all processes when one ends
