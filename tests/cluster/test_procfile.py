@@ -18,6 +18,7 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.testing.ports import free_ports
+from tests.docs.markdown import blocks
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.project.tree import ROOT
 
@@ -63,8 +64,8 @@ def test_a_node_comes_back_even_without_its_directory_and_ctrl_c_ends_all(tmp_pa
         with urlopen(f"{page}api/session", timeout=WAIT_SECONDS) as reply:
             assert json.load(reply)["may_edit"]
         client.put("/greeting", "hello")
-        os.kill(pid_of("n1"), signal.SIGKILL)
-        shutil.rmtree(data / "n1")
+        [loss] = [block.text for block in blocks(ROOT / "docs" / "tour.md") if "kill -9" in block.text]
+        subprocess.run(["sh", "-c", loss], cwd=tmp_path, check=True)
         wait_for(lambda: voters().get("n1") not in (None, first["n1"]), log.read_text)
         shutil.rmtree(data / "n2")  # while it runs
         wait_for(lambda: voters().get("n2") not in (None, first["n2"]), log.read_text)

@@ -86,11 +86,25 @@ def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) 
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("page", "before_key"), [(README, ""), (TOUR, r"\d+ put ")], ids=["readme", "tour"])
-def test_a_bare_subscriber_of_ten_lines_sees_a_put(
-    cluster: ProcessCluster, page: Path, before_key: str
-) -> None:
-    [example] = [block.text for block in blocks(page) if "zmq.SUB" in block.text]
+def test_the_library_example_says_in_one_line_that_it_cannot_count_alone(tmp_path: Path) -> None:
+    [example] = [text for text in python_blocks() if "replicate(" in text]
+    ports = iter(free_ports(3))
+    command = [sys.executable, "-c", re.sub(r":750\d", lambda _: f":{next(ports)}", example), "n1"]
+    done = subprocess.run(
+        command,
+        input=b"\n",
+        capture_output=True,
+        cwd=tmp_path,
+        env={"PYTHONPATH": str(ROOT)},
+        timeout=COMMAND_SECONDS,
+    )
+    assert (done.returncode, done.stdout) == (0, b"")
+    assert b"majority" in done.stderr and b"Traceback" not in done.stderr
+
+
+@pytest.mark.full
+def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> None:
+    [example] = [text for text in python_blocks() if "zmq.SUB" in text]
     assert len([line for line in example.splitlines() if line]) <= 10
     assert DOCUMENTED_WATCH in example
     subscriber = subprocess.Popen(
@@ -113,7 +127,7 @@ def test_a_bare_subscriber_of_ten_lines_sees_a_put(
     putting = threading.Thread(target=put_until_seen)
     putting.start()
     try:
-        assert re.fullmatch(rf"{before_key}/app/heard yes\n", subscriber.stdout.readline())
+        assert subscriber.stdout.readline() == "/app/heard yes\n"
     finally:
         stop.set()
         putting.join(COMMAND_SECONDS)

@@ -71,7 +71,7 @@ def main() -> None:
             browser.wait_for("document.querySelectorAll('.curve').length == 5")
             browser.picture(file, whole=is_whole)
         if sys.argv[1:] == ["--docs"]:
-            with StoreServer() as store:
+            with StoreServer(3) as store:
                 browser.look(1000, 900)
                 browser.open(f"{store.address}#keys/app/config")
                 browser.wait_for(

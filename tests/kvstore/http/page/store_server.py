@@ -1,4 +1,4 @@
-"""The server of the page, with a store of one node that has something of everything."""
+"""The server of the page, with a store that has something of everything."""
 
 from __future__ import annotations
 
@@ -73,16 +73,18 @@ async def _end(task: asyncio.Task[Any]) -> None:
 class StoreServer:
     """Used in a `with` statement. Below the path "viewer/" the page has the rights of a user."""
 
-    def __init__(self) -> None:
+    def __init__(self, size: int = 1) -> None:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"http://127.0.0.1:{self._listener.getsockname()[1]}/"
-        self._cluster = FakeCluster(1)
+        self._cluster = FakeCluster(size)
         self._thread = threading.Thread(target=asyncio.run, args=(self._serve(),))
         self._is_ready = threading.Event()
 
     async def attend(self) -> None:
-        status = await self.client.status()
-        self.nodes = [SeenNode(status.node, status.client_endpoint, status, {}, time.time(), 0.001)]
+        statuses = [await self.client.status(endpoint) for endpoint in self._cluster.endpoints]
+        self.nodes = [
+            SeenNode(each.node, each.client_endpoint, each, {}, time.time(), 0.001) for each in statuses
+        ]
 
     async def _overview(self, _: object) -> JSONResponse:
         await self.attend()
