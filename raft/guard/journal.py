@@ -168,6 +168,9 @@ class Journal:
             self._complain("journal_unwritten", error)
         self._has_failed = True
         self.close()
+        if self.path is not None:
+            with suppress(OSError):  # a draft takes room that the log may need
+                self._files.unlink(self.path.with_suffix(".tmp"))
 
     def _complain(self, event: str, error: OSError) -> None:
         remedy = "check the disk, and do not change the program after a crash: its replay would go unchecked"

@@ -69,6 +69,7 @@ def test_a_full_disk_is_logged_once_and_the_file_is_whole_afterwards(tmp_path, m
             journal.put(index, b"mark")
             journal.write()
             journal.sync()
+            assert not list(tmp_path.iterdir())
     journal.sync()
     journal.close()
     assert caplog.text.count("journal_unwritten") == 1
