@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from math import isnan
 from typing import Protocol
 
 from actors import Clock
@@ -19,7 +20,16 @@ from raft.proposer.replica_settings import ReplicaSettings
 GRACE_SECONDS = 0.25
 # How long read() waits before it asks again, when no leader is known.
 READ_PAUSE_SECONDS = 0.02
+# A longer timeout counts as this one, about 30 years: a lock cannot wait much longer.
+LONGEST_SECONDS = 1e9
 _FINAL = (Reason.EXPIRED, Reason.SHUTTING_DOWN, Reason.FENCED)  # read() does not ask again after these
+
+
+def usable_timeout(seconds: float) -> float:
+    """A negative timeout is over, and an infinite one never ends. Raises before anything is submitted."""
+    if isnan(seconds):
+        raise ValueError("a timeout must be a number of seconds, and not NaN")
+    return min(max(seconds, 0.0), LONGEST_SECONDS)
 
 
 class Latch(Protocol):
@@ -68,7 +78,7 @@ class CommandApi(ABC):
     ) -> Command:
         if len(body) > self.settings.max_command_bytes:
             raise TooLarge(len(body), self.settings.max_command_bytes)
-        command = Command(body, self._clock.now() + timeout_seconds, callbacks)
+        command = Command(body, self._clock.now() + usable_timeout(timeout_seconds), callbacks)
         self._submit(command)
         return command
 
@@ -84,7 +94,7 @@ class CommandApi(ABC):
             done.release()
 
         command = self._propose(body, timeout_seconds, {Stage.APPLIED: end, Stage.ABANDONED: end})
-        if not done.acquire(timeout=max(0, timeout_seconds + GRACE_SECONDS)):
+        if not done.acquire(timeout=usable_timeout(timeout_seconds) + GRACE_SECONDS):
             # The loop is busy, and may yet propose the command.
             raise OutcomeUnknown(Reason.OUTCOME_UNKNOWN)
         return command.outcome()
@@ -102,7 +112,8 @@ class CommandApi(ABC):
         The answer is linearizable: it has everything that was applied on any replica before this call. A
         local answer has only what this replica has applied, and may be old.
         """
-        query = Query(body, self._clock.now() + timeout_seconds, is_local=is_local, on_end=on_end)
+        deadline = self._clock.now() + usable_timeout(timeout_seconds)
+        query = Query(body, deadline, is_local=is_local, on_end=on_end)
         self._submit(query)
         return query
 
@@ -130,7 +141,7 @@ class CommandApi(ABC):
         done = self._latch()
         timeout = deadline - self._clock.now()
         query = self.ask(body, timeout_seconds=timeout, is_local=is_local, on_end=lambda _: done.release())
-        done.acquire(timeout=max(0, timeout + GRACE_SECONDS))
+        done.acquire(timeout=usable_timeout(timeout + GRACE_SECONDS))
         return query
 
     @abstractmethod

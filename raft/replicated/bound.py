@@ -11,7 +11,7 @@ from functools import wraps
 from typing import Any, Final
 
 from raft.core.errors import Expired
-from raft.proposer.command_api import GRACE_SECONDS
+from raft.proposer.command_api import GRACE_SECONDS, usable_timeout
 from raft.proposer.commands_in_flight import Command, Query
 from raft.replica import Replica
 from raft.replicated.machine import ObjectMachine
@@ -77,7 +77,7 @@ class _Call:
     async def run_async(self, body: bytes, seconds: float) -> Any:
         done = _Bell()
         request = self._begin(body, seconds, done.ring)
-        await done.wait(seconds + GRACE_SECONDS)  # in case the replica's thread is busy
+        await done.wait(usable_timeout(seconds) + GRACE_SECONDS)  # in case the replica's thread is busy
         return self._outcome(request.outcome())
 
 

@@ -13,8 +13,9 @@ from pydantic import TypeAdapter, ValidationError
 
 from actors import MemoryNetwork
 from raft import Expired, Fenced, MemoryStorage, ShuttingDown, Unstorable
+from raft.proposer import command_api
 from raft.rehearsal import NotDeterministic, Rehearsal
-from raft.replicated import Replicated, command, query, replicate
+from raft.replicated import Replicated, bound, command, query, replicate
 from raft.replicated.handle import Handle
 from raft.replicated.machine import ObjectMachine
 from tests.raft.replicated.stock import Box, SoldOut, Stock
@@ -142,6 +143,27 @@ def test_without_a_majority_a_command_is_known_not_to_be_applied():
         world.at("n1", timeout_seconds=1).add("tea")
     world.cut_off = set()
     assert world.at("n1").add("tea") == 1
+
+
+def test_a_timeout_may_be_infinite_or_over_but_not_nan():
+    options = {"members": {"n1": "memory://n1"}, "transport": MemoryNetwork().transport()}
+    with replicate(Stock(), "n1", storage=MemoryStorage(), timeout_seconds=float("inf"), **options) as stock:
+        assert stock.add("tea") == 1
+        for way in (stock.add, stock.get):
+            with pytest.raises(ValueError, match="NaN"):
+                way.within(float("nan"))("tea")
+        assert stock.get("tea") == stock.get.local("tea") == stock.get.wait("tea") == 1
+
+
+def test_a_negative_timeout_leaves_the_loop_its_time_to_say_that_nothing_was_applied(monkeypatch):
+    for module in (command_api, bound):
+        monkeypatch.setattr(module, "GRACE_SECONDS", 60)
+    options = {"members": {"n1": "memory://n1"}, "transport": MemoryNetwork().transport()}
+    with replicate(Stock(), "n1", storage=MemoryStorage(), **options) as stock:
+        add = stock.add.within(-100)
+        for call in (lambda: add("tea"), lambda: asyncio.run(add.aio("tea"))):
+            with pytest.raises(Expired):
+                call()
 
 
 def test_a_caller_cannot_reach_the_state():
