@@ -19,6 +19,7 @@ from raft.core.errors import Outdated, Unstorable
 from raft.guard.machine import NOTHING, SHORTAGE, mark_of
 from raft.replicated.kinds import ATOMS, flat, paired
 from raft.replicated.methods import Method, Replicated
+from raft.replicated.own_types import slots_of
 from raft.replicated.values import Values
 
 FORMAT: Final = 1
@@ -95,8 +96,9 @@ class Calls:
         with suppress(BaseException):
             for frame, line in walk_tb(error.__traceback__):
                 place = f"{frame.f_code.co_filename}, line {line}"
-            names = [name for name in (*vars(error), *getattr(cls, "__slots__", ())) if hasattr(error, name)]
-            names += ["filename"] * (isinstance(error, OSError) and error.filename is not None)
+            names = [name for name in (*vars(error), *slots_of(cls)) if hasattr(error, name)]
+            if isinstance(error, OSError):
+                names += [name for name in ("filename", "filename2") if getattr(error, name) is not None]
             attributes = {name: self._or_text(getattr(error, name)) for name in names}
             args = tuple(map(self._or_text, error.args))
             with suppress(Exception):
@@ -126,6 +128,9 @@ class Calls:
         if isinstance(cls, type) and issubclass(cls, BaseException):
             with suppress(Exception):  # the user's own __init__ may take other arguments than `args`
                 error = cls(*args) if module == "builtins" else cls.__new__(cls, *args)
+                with suppress(Exception):  # a built-in base takes `errno` and the like from the arguments
+                    base: Any = next(each for each in cls.__mro__ if each.__module__ == "builtins")
+                    base.__init__(error, *args)
                 for key, value in {"args": args, **attributes}.items():
                     object.__setattr__(error, key, value)
         if place and cls is not Unstorable:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import builtins
+import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from enum import Enum, EnumType, Flag
-from functools import reduce
+from functools import cached_property, reduce
+from inspect import getattr_static
 from operator import attrgetter, or_
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, MemberDescriptorType
 from typing import Any, Final
 
 from raft.core.errors import Outdated
 from raft.replicated.kinds import ATOMS, BUILT_IN, Kind
+
+log = logging.getLogger("assent.replicated")
 
 # The layouts of a value in the stream. These numbers are stored.
 MEMBER: Final = 0  # [tag, name]
@@ -41,7 +45,7 @@ class Own(Kind):
             self.make, self.parts = cls.__members__.__getitem__, self._member_name
         elif layout == FLAGS:
             self.parts = lambda value: [value.value]
-            self.bits = {each.name: each.value for each in cls if each.value.bit_count() == 1}
+            self.bits = {each._name_: each.value for each in cls if each.value.bit_count() == 1}
         elif layout == TUPLE:
             self.names, self.parts = list(cls._fields), tuple.__iter__
             defaults = getattr(cls, "_field_defaults", {})
@@ -54,7 +58,12 @@ class Own(Kind):
             else:
                 self.content = lambda value: (len(pairs := self._pairs(value)), pairs)
         self._put: Any = setattr if cls.__setattr__ is object.__setattr__ else object.__setattr__
-        self._computed = {name for name in self.names if _is_read_only(getattr(cls, name, None))}
+        self._hidden = sorted(set(slots_of(cls)).difference(self.names))  # slots that are not stored
+        self._may_hide = bool(self._hidden) or (layout == TUPLE and "__dict__" in dir(cls))
+        members = {name: getattr_static(cls, name, None) for name in self.names if layout > TUPLE}
+        self._managed = {name for name, each in members.items() if _is_managed(each)}
+        self._raw = {name for name in self._managed if not self._hidden and _lies_in_dict(cls, name)}
+        self.setters = self._managed - self._raw - {name for name in members if _is_read_only(members[name])}
         self._allowed = {*self.names, "__orig_class__"}
         self._get = attrgetter(*self.names) if len(self.names) > 1 else None
 
@@ -63,11 +72,13 @@ class Own(Kind):
 
     def fields(self, value: Any) -> tuple[list[str], Sequence[Any]]:
         """Returns the names and the values of the fields that are set."""
+        if self._may_hide:
+            self._report_hidden(value)
         if self.layout == TUPLE:
             return self.names, list(tuple.__iter__(value))
         if not self._allowed.issuperset(attributes := getattr(value, "__dict__", ())):
-            other = min(set(attributes) - self._allowed)
-            raise ValueError(f"{self.cls.__name__}.{other} is not a field. Declare it as one")
+            for name in sorted(set(attributes) - self._allowed):
+                self._check_cached(value, name)
         if self._get is not None:
             try:
                 return self.names, self._get(value)
@@ -79,10 +90,28 @@ class Own(Kind):
                 raise ValueError(f"{self.cls.__name__}.{name} is not set")
         return names, [getattr(value, name) for name in names]
 
+    def _check_cached(self, value: Any, name: str) -> None:
+        """Even a query fills a cached property, at one replica. It may be left out if it would come back."""
+        if not isinstance(member := getattr_static(self.cls, name, None), cached_property):
+            raise ValueError(f"{self.cls.__name__}.{name} is not a field. Declare it as one")
+        if not _is_equal(vars(value)[name], member.func(value)):
+            raise ValueError(f"the cached {self.cls.__name__}.{name} differs from a new one. Use @property")
+
+    def _report_hidden(self, value: Any) -> None:
+        """It is no refusal, since it may be a cache, and release 0.6 has rightly stored such values."""
+        names = [name for name in self._hidden if hasattr(value, name)]
+        for name in [*names, *(getattr(value, "__dict__", ()) if self.layout == TUPLE else ())]:
+            if name not in self._allowed and not isinstance(getattr(self.cls, name, None), cached_property):
+                self._may_hide = False
+                reason = f"{self.cls.__name__}.{name} is not a field, so a copy or a restart loses it"
+                remedy = "declare it as a field, unless the class computes it again"
+                log.warning("event=attribute_not_stored reason=%r remedy=%r", reason, remedy)
+                return
+
     def _member_name(self, value: Any) -> list[str]:
         if self.cls.__members__.get(value._name_) is not value:
             raise ValueError(f"{value!r} is no declared member of {self.cls.__name__}")
-        return [value.name]
+        return [value._name_]  # a property or a mixed-in field may hide `name`
 
     def renumbered(self, number: int, bits: Mapping[str, int]) -> int:
         """Returns the number that the same flags have here, which had these `bits` where it was written."""
@@ -94,8 +123,13 @@ class Own(Kind):
     def _pairs(self, value: Any) -> list[Any]:
         return interleaved(*self.fields(value))
 
-    def build(self, names: list[str], values: Sequence[Any], empty: Any = None) -> Any:
-        """Returns the value with these fields and the defaults of the others. Ignores unknown names."""
+    def build(
+        self, names: list[str], values: Sequence[Any], empty: Any = None, later: list[Any] | None = None
+    ) -> Any:
+        """Returns the value with these fields and the defaults of the others. Ignores unknown names.
+
+        A setter may copy or check a value that is still empty. So with `later`, its call is put there.
+        """
         if names != self.names:
             given = dict(zip(names, values, strict=True))
             given = {name: given[name] if name in given else self._default(name) for name in self.names}
@@ -104,11 +138,27 @@ class Own(Kind):
         if self.layout == TUPLE:
             return tuple.__new__(self.cls, values)
         value = object.__new__(self.cls) if empty is None else empty
-        put, computed = self._put, self._computed
+        put, managed = self._put, self._managed
         for name, each in zip(names, values):
-            if name not in computed:
+            if name not in managed:
                 put(value, name, each)
+            elif name in self._raw:
+                vars(value)[name] = each
+        if self.setters:
+            given = {name: each for name, each in zip(names, values) if name in self.setters}
+            if later is None:
+                self.settle(value, given)
+            else:
+                later.append((self, value, given))
         return value
+
+    def settle(self, value: Any, given: Mapping[str, Any]) -> None:
+        """A setter has had its effect, too. So it runs only if the other fields do not give its value."""
+        for name, each in given.items():
+            with suppress(Exception):
+                if not self._hidden and _is_equal(getattr(value, name), each):
+                    continue
+            self._put(value, name, each)
 
     def _default(self, name: str) -> Any:
         if self.layout == TUPLE:
@@ -147,6 +197,30 @@ def layout_of(cls: Any) -> int | None:
     if options.frozen and options.eq:
         return FROZEN
     return MUTABLE if cls.__hash__ is None else None  # a key would be hashed by its address
+
+
+def slots_of(cls: type) -> list[str]:
+    """Returns the slots of a class and of its bases."""
+    members = (each for base in cls.__mro__ if "__slots__" in vars(base) for each in vars(base).items())
+    return [name for name, each in members if isinstance(each, MemberDescriptorType)]
+
+
+def _is_managed(member: object) -> bool:
+    """Whether it is a property, or another descriptor that runs code when its field is set."""
+    return hasattr(type(member), "__set__") and not isinstance(member, MemberDescriptorType)
+
+
+def _lies_in_dict(cls: type, name: str) -> bool:
+    """Whether a descriptor hands out just what the object's `__dict__` has under this name."""
+    with suppress(Exception):
+        trial: object = object.__new__(cls)
+        vars(trial)[name] = token = object()
+        return getattr(trial, name) is token
+    return False
+
+
+def _is_equal(one: object, other: object) -> bool:
+    return one is other or (type(one) is type(other) and bool(one == other))
 
 
 def _is_read_only(member: object) -> bool:

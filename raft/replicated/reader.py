@@ -56,6 +56,7 @@ class Reader:
         self._tags: dict[int, str] = {}  # of the user's values that are not filled yet, by number
         self._open: set[int] = set()  # the identities of all that is mutable, or has a mutable part
         self._late: dict[int, tuple[Any, list[Any]]] = {}  # containers with such keys, and their content
+        self._unset: list[tuple[Own, Any, dict[str, Any]]] = []  # fields that wait for their setters
         self._dropped: set[str] = set()
         self._unknown: list[weakref.ref[_Unknown]] = []
         self._defined: list[Any] = []
@@ -87,6 +88,8 @@ class Reader:
         if loosened := shared & self._loosened:  # each holder would get a copy, but not at each replica
             raise Outdated(f"the type {min(loosened)!r} as a frozen one, whose values are shared")
         self.shared = {own.tag for tag in shared if (own := self._plans.get(tag, (None,))[0])}
+        if self._unset:
+            self._run_setters()
         if self._late:
             self._fill_late()
         items: list[Any] = self._found[0]
@@ -160,6 +163,13 @@ class Reader:
                 kind.fill(value, items)  # type: ignore[misc]
             if len(value) != size + len(keys):
                 raise _bad_keys(keys)
+
+    def _run_setters(self) -> None:
+        with suppress(Outdated):  # a hash may need a setter, so these containers are filled again afterwards
+            self._fill_late()
+        while self._unset:  # the parts before their holders
+            own, value, given = self._unset.pop()
+            _making(own.tag, own.settle, value, given)
 
     def _fill_late(self) -> None:
         for _ in range(FILL_ROUNDS):
@@ -270,12 +280,7 @@ class Reader:
             raise ValueError(f"{tag} has {len(values)} values for {len(names)} fields")
         if names != own.names:
             self._dropped.update(f"{tag}.{name}" for name in names if name not in own.names)
-        try:
-            return own.build(names, values, empty)
-        except (Outdated, MemoryError):
-            raise
-        except Exception as error:  # of a default_factory, say. It must not pass for damage.
-            raise Outdated(f"how to make a value of the type {tag!r}: {error!r}") from error
+        return _making(tag, own.build, names, values, empty, self._unset if own.layout == MUTABLE else None)
 
     def _define(self, value: Any) -> object:
         self._defined.append(value)
@@ -301,6 +306,15 @@ class Reader:
             return False
         self._open.add(id(value))
         return True
+
+
+def _making(tag: str, step: Callable[..., Any], *arguments: Any) -> Any:
+    try:
+        return step(*arguments)
+    except (Outdated, MemoryError):
+        raise
+    except Exception as error:  # of a default_factory, say. It must not pass for damage.
+        raise Outdated(f"how to make a value of the type {tag!r}: {error!r}") from error
 
 
 def _made(kind: Kind, parts: Any) -> Any:
