@@ -157,7 +157,7 @@ class Observer:
 
     async def _ask(self, endpoint: str, expected: str) -> None:
         began_at = self._now()
-        asked = self._client.metrics(endpoint, timeout_seconds=ANSWER_SECONDS)
+        asked = asyncio.ensure_future(self._client.metrics(endpoint, timeout_seconds=ANSWER_SECONDS))
         # If the server stops before this is awaited, asyncio would log its failure as an error.
         asked.add_done_callback(lambda done: done.cancelled() or done.exception())
         status = None
