@@ -53,9 +53,10 @@ endef
 help:
 	@: $(info $(HELP))
 
+# Ctrl-C, after which honcho exits with 130, is the usual end and no error. make sends SIGTERM only to the shell.
 run: $(VENV)/.run
-	mkdir -p data
-	$(BIN)/honcho start
+	@mkdir -p data
+	@$(BIN)/honcho start & trap 'wait; exit 0' INT; trap 'kill $$!; wait; exit 0' TERM; wait $$!
 
 test: lint types
 	$(BIN)/python -m pytest -n $(WORKERS) -m "not full"
