@@ -37,7 +37,7 @@ from raft.disk.file_system import OsFiles
 from raft.disk.refounding import refound
 from raft.fence_mark import FenceMark
 from raft.guard.journal import Journal
-from raft.proposer.command_api import GRACE_SECONDS, CommandApi
+from raft.proposer.command_api import GRACE_SECONDS, CommandApi, usable_timeout
 from raft.proposer.commands_in_flight import Abandonment, Errand, Query, Question, Stage, explained
 from raft.proposer.operator_api import OperatorApi
 from raft.proposer.proposer_actor import ProposerActor, Request, call_back
@@ -221,8 +221,9 @@ class Replica(CommandApi, OperatorApi):
     def wait_for_leader(self, timeout_seconds: float) -> NodeId:
         """Wait until this replica knows a leader, and return it. Raises NotLeader(None) when time is up."""
         self._refuse_if_forked()
+        seconds = usable_timeout(timeout_seconds)
         with self._changed:
-            self._changed.wait_for(lambda: self._is_over or self._role.leader_id, timeout_seconds)
+            self._changed.wait_for(lambda: self._is_over or self._role.leader_id, seconds)
             if self._is_over or self._role.leader_id is None:
                 raise NotLeader(None)
             return self._role.leader_id
@@ -241,7 +242,7 @@ class Replica(CommandApi, OperatorApi):
     def _send_on(
         self, question: Question, timeout_seconds: float, on_end: Callable[[Errand], None] | None
     ) -> Errand:
-        errand = Errand(question, self._clock.now() + timeout_seconds, on_end)
+        errand = Errand(question, self._clock.now() + usable_timeout(timeout_seconds), on_end)
         self._submit(errand)
         return errand
 

@@ -141,6 +141,15 @@ def test_a_stop_before_the_start_gives_everything_back(tmp_path: Path) -> None:
         assert replica.wait_for_leader(PATIENCE_SECONDS) == "n1"
 
 
+def test_an_operator_may_wait_without_a_limit(tmp_path: Path) -> None:
+    members = {"n1": f"ipc://{tmp_path}/n1.peer"}
+    with Replica("n1", Adder(), members=members, storage=MemoryStorage()) as replica:
+        assert replica.wait_for_leader(float("inf")) == "n1"
+        assert replica.read_status(timeout_seconds=float("inf"))["last_index"] >= 1
+        with pytest.raises(ValueError, match="NaN"):
+            replica.read_status(timeout_seconds=float("nan"))
+
+
 def test_to_wait_without_a_thread_is_a_mistake_that_is_told(tmp_path: Path) -> None:
     members = {"n1": f"ipc://{tmp_path}/n1.peer"}
     replica = Replica("n1", Adder(), members=members, storage=MemoryStorage())
