@@ -25,6 +25,7 @@ _FAILURES = (
 _NEXT_KEY_SECONDS = 0.01  # the pause before a key that was not tried yet
 _FIRST_PAUSE_SECONDS = 0.05  # the first one after all keys were tried
 _LONGEST_PAUSE_SECONDS = 2.0
+_ROUNDS_BEFORE_WARNING = 3
 
 _numbers = count(1)
 
@@ -93,6 +94,11 @@ class PeerKeys:
     def has_tried_all(self) -> bool:
         """Tells whether every key of the guard has failed as often as the others."""
         return self._failures % len(self._guard.peer_keys) == 0
+
+    @property
+    def keeps_failing(self) -> bool:
+        """A peer that ends may break off a handshake or two. One with another key fails in every round."""
+        return self._failures >= _ROUNDS_BEFORE_WARNING * len(self._guard.peer_keys)
 
     def _use(self, pair: KeyPair, key: bytes) -> None:
         self._pair, self._key = pair, key

@@ -224,9 +224,11 @@ class ZeroMqTransport:
             return
         peer.rest(keys.change())
         self._resting.add(node)
-        if keys.has_tried_all:
-            detail = f"peer={node.removeprefix(ANYBODY)} reason='it has another key, or none, or was ending'"
+        if keys.has_tried_all and keys.keeps_failing:
+            detail = f"peer={node.removeprefix(ANYBODY)} reason='it has another key, or none'"
             self._counters.report("peer_handshake_failed", detail)
+        elif keys.has_tried_all:
+            self._counters["peer_handshake_failed"] += 1
 
     def _end_rests(self, timeout_seconds: float | None) -> float | None:
         """Reconnects to the peers whose rest is over. Returns the timeout, cut to the next rest's end."""

@@ -417,10 +417,11 @@ def test_a_call_to_a_node_with_another_key_is_logged_with_its_endpoint(world, ca
     try:
         endpoint = Node(stranger, "n2").endpoint
         first.system.connect_peer(ANYBODY + endpoint, endpoint)
-        pump([first.system], lambda: first.counters["peer_handshake_failed"])
+        pump([first.system], lambda: "peer_handshake_failed" in caplog.text)
     finally:
         stranger.close()
-    assert f"peer={endpoint} " in caplog.text
+    # One failure may be that of a peer that was ending.
+    assert f"event=peer_handshake_failed count=3 since_last=3 peer={endpoint} " in caplog.text
 
 
 def test_a_node_says_which_peer_has_another_key(world):

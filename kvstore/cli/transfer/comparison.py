@@ -129,7 +129,7 @@ class Comparison:
         return self._keys(f"SELECT key FROM once_leased WHERE {_IS_EXTRA}")
 
     def bounds(self, most_keys: int, most_bytes: int) -> Iterator[bytes]:
-        """Yields keys of the source in their order, with at most so much from each to the next."""
+        """Divides the source into pages of this size, and yields each key at which a new page begins."""
         count = total_bytes = 0
         for key, size_bytes in self._database.execute("SELECT key, size FROM source ORDER BY key"):
             if count and (count == most_keys or total_bytes + size_bytes > most_bytes):
