@@ -92,7 +92,7 @@ def _procfile() -> list[NodeSettings]:
         settings = load_settings(flags, {})
         assert settings.name == name
         nodes.append(settings)
-    assert ready.split()[-2:] == [LOCAL_CLUSTER, nodes[0].http]
+    assert ready.split()[-2:] == [LOCAL_CLUSTER, ",".join(node.http for node in nodes)]
     return nodes
 
 

@@ -145,7 +145,8 @@ class LocalCluster:
 
     def has_lost_directory(self, name: str) -> bool:
         """True if the node's directory is gone, and other nodes can fill a new one."""
-        return self.size > 1 and not (self.directory / name).exists() and os.access(self.directory, os.W_OK)
+        left = [each for each in self.names if (self.directory / each).exists()]
+        return bool(left) and name not in left and os.access(self.directory, os.W_OK)
 
     def log_file(self, name: str) -> Path:
         return self.directory / f"{name}.log"

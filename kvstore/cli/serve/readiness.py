@@ -1,6 +1,6 @@
 """When a cluster on this machine is ready, and the line that says so, for `assent up` and the Procfile.
 
-The Procfile runs this module with the directory of the nodes, their endpoints, and the address of the web UI.
+The Procfile runs this module with the directory of the nodes, their endpoints, and their web UIs' addresses.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,7 +21,7 @@ from raft.disk.data_directory import read_founding
 from raft.storage import StorageError
 
 if TYPE_CHECKING:
-    from kvstore.client import Client
+    from kvstore.client import Client, NodeStatus
 
 SERVE_SECONDS = 30.0
 LOOK_SECONDS = 0.1
@@ -43,7 +43,7 @@ def _late(client: Client, running: list[str], size: int) -> list[str]:
         for each in statuses
         if each.fenced
         or each.refused_by
-        or each.member not in ("voter", "waiting")
+        or (each.member not in ("voter", "waiting") and not _gets_its_vote_back(each, statuses))
         or (each.waits_for and each.alarms)
     }
     is_one_missing = bool(left_out) or len(running) < size  # its id may never be known
@@ -51,14 +51,34 @@ def _late(client: Client, running: list[str], size: int) -> list[str]:
     return [name for name in running if name not in counted | left_out]
 
 
+def _gets_its_vote_back(node: NodeStatus, statuses: list[NodeStatus]) -> bool:
+    """A rebuilt node is a learner until it has caught up, and for a moment longer."""
+    return any(
+        node.node in each.rebuilding
+        or (node.node in each.rebuilt_at and [*each.members.values()].count("voter") < each.voters_wanted)
+        for each in statuses
+    )
+
+
 def ready_line(pages: Sequence[str]) -> str:
-    """Waits for the web UI at the first of these addresses, which starts in a process of its own."""
+    """Names the first of these addresses at which a web UI answers. Each starts in a process of its own."""
     until = time.monotonic() + _PAGE_SECONDS
-    while pages and time.monotonic() < until:
-        if takes_connections(pages[0]):
-            return f"The cluster is ready. Its web UI is at http://{pages[0]}/"
-        time.sleep(LOOK_SECONDS)
+    for address in pages:
+        while not takes_connections(address) and time.monotonic() < until:
+            time.sleep(LOOK_SECONDS)
+        if _has_web_ui(address):
+            return f"The cluster is ready. Its web UI is at http://{address}/"
     return "The cluster is ready."
+
+
+def _has_web_ui(address: str) -> bool:
+    """Another program may have the port."""
+    from http.client import HTTPConnection, HTTPException
+
+    with suppress(OSError, HTTPException), closing(HTTPConnection(address, timeout=_PAGE_SECONDS)) as server:
+        server.request("GET", "/")
+        return b"<title>Assent</title>" in server.getresponse().read(4096)
+    return False
 
 
 def takes_connections(address: str) -> bool:
@@ -80,7 +100,7 @@ def _serves(client: Client, folders: list[Path]) -> bool:
     return False
 
 
-def _announce(directory: str, endpoints: str, page: str) -> None:
+def _announce(directory: str, endpoints: str, pages: str) -> None:
     from kvstore.client import Client, logger
 
     logger.losses_need_handler = True
@@ -95,7 +115,7 @@ def _announce(directory: str, endpoints: str, page: str) -> None:
         late = await_voters(client, lambda: names, len(names), time.monotonic() + SERVE_SECONDS)
     for name in late:
         print(f"{name} does not count as a voter yet. `assent status` may say why.")
-    print(ready_line([] if remedy_if_missing() else [page]), flush=True)
+    print(ready_line([] if remedy_if_missing() else pages.split(",")), flush=True)
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -22,6 +23,7 @@ from kvstore.cli.serve.local_cluster import (
     LocalCluster,
     existing_cluster,
 )
+from kvstore.cli.serve.node_logs import Warnings, end_of
 from kvstore.cli.serve.readiness import (
     LOOK_SECONDS,
     SERVE_SECONDS,
@@ -35,7 +37,6 @@ from kvstore.process.child_python import python_command, python_environment
 
 STOP_SECONDS = 5.0
 _RESTART_SECONDS = 1.0  # after a node was killed
-_LOG_LINES = 5  # shown of a node that ended by itself
 # These would lead the nodes to another cluster. Other settings in the environment hold for all nodes.
 _NOT_FOR_THESE_NODES = (
     "ASSENT_CLUSTER",
@@ -75,7 +76,7 @@ def up(
     """Run a cluster on this machine until Ctrl-C, to try Assent or to develop with it.
 
     A node that is killed starts again. So `kill -9` shows how a failure affects your program. If you also
-    delete its directory, the other nodes rebuild it.
+    delete its directory, the other nodes rebuild it. A terminal also shows the warnings of the nodes.
 
     Other nodes and watchers connect to ports 100 and 200 higher than clients, and browsers to ports 300
     higher. etcd clients connect to 2379, 22379 and so on, or with --port to ports 400 higher.
@@ -158,7 +159,8 @@ def _greet(cluster: LocalCluster, pages: dict[str, str], running: list[str]) -> 
     click.echo("Ctrl-C stops the cluster.")
     click.echo("\nIn another terminal:")
     if cluster.is_encrypted:
-        click.echo(f"  export ASSENT_KEYS={cluster.root_keys_file}")  # which has the endpoints, too
+        keys = shlex.quote(str(cluster.root_keys_file))
+        click.echo(f"  export ASSENT_KEYS={keys}")  # which has the endpoints, too
     elif not default:
         click.echo(f"  export ASSENT_ENDPOINTS={endpoints}")
     for command in ("put /greeting hello", "get /greeting", "status"):
@@ -214,7 +216,14 @@ class _Nodes:
     def __init__(self, cluster: LocalCluster, addresses: dict[str, dict[str, str]]) -> None:
         """`addresses` has the optional addresses, which a node may lack, by setting and node."""
         self._cluster = cluster
-        self._addresses = addresses
+        # Decided once, so that a node whose key file was deleted does not come back unencrypted.
+        self._settings = {
+            name: cluster.settings(name)
+            | {key: each[name] for key, each in addresses.items() if name in each}
+            for name in cluster.names
+        }
+        # A program that has started the command may never read its standard error.
+        self._warnings = Warnings(map(cluster.log_file, cluster.names) if sys.stderr.isatty() else ())
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._restart_at: dict[str, float] = {}
         # Closed when this process ends, however it does. See kvstore.cli.serve.up_node.
@@ -242,11 +251,11 @@ class _Nodes:
         return kind is KeyboardInterrupt  # this is how a user ends it
 
     def _start(self, name: str) -> None:
-        settings = self._cluster.settings(name)
-        settings |= {key: by_name[name] for key, by_name in self._addresses.items() if name in by_name}
+        settings = self._settings[name]
         flags = [f"--{key.replace('_', '-')}={value}" for key, value in settings.items()]
         flags += ["--http-edit"] if "http" in settings else []
         environment = {key: value for key, value in os.environ.items() if key not in _NOT_FOR_THESE_NODES}
+        self._cluster.directory.mkdir(parents=True, exist_ok=True)  # a user may have deleted it
         with self._cluster.log_file(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 python_command("-m", "kvstore.cli.serve.up_node", "node", *flags),
@@ -290,14 +299,14 @@ class _Nodes:
         return f"{ended[0]} has ended. {self._end_of_log(ended[0])}"
 
     def _end_of_log(self, name: str) -> str:
-        file = self._cluster.log_file(name)
-        lines = file.read_text("utf-8", "replace").splitlines()[-_LOG_LINES:]
-        return "\n  ".join([f"The end of {file}:", *lines])
+        return end_of(self._cluster.log_file(name))
 
     def watch_over(self, proxies: Proxies) -> int:
         """Restarts nodes that are killed or lose their directory. Returns an exit code when none is left."""
         while self._processes or self._restart_at:
             proxies.look(self._processes)
+            for line in self._warnings.new():
+                click.echo(line, err=True)
             for name, process in list(self._processes.items()):
                 code = process.poll()
                 if code is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import signal
 import socket
@@ -172,6 +173,34 @@ def test_a_node_whose_directory_is_deleted_while_it_runs_is_rebuilt(terminal: Te
             return bool(now and now.storage_id != lost and now.is_counted and now.revision == revision)
 
         wait_for(is_rebuilt)
+
+
+@pytest.mark.full
+def test_a_cluster_whose_files_are_all_deleted_ends_and_never_runs_unencrypted(tmp_path: Path) -> None:
+    (tmp_path / "a space").mkdir()
+    terminal = Terminal(tmp_path / "a space")
+    try:
+        process = terminal.start("up", "--encrypt", "--port", str(free_port_for(3)))
+        [key_file] = shlex.split(line_that_begins(process, "  export ASSENT_KEYS="))
+        nodes = psutil.Process(process.pid).children()
+        for node in nodes:
+            node.suspend()
+        data = Path(key_file).parent.rename(tmp_path / "deleted")
+        assert (data / "root.key").exists()
+        for node in nodes:
+            node.kill()
+        _, said = process.communicate(timeout=2 * WAIT_SECONDS)
+    finally:
+        terminal.end()
+    assert process.returncode == 1 and "Traceback" not in said
+    assert said.count("has ended with code") == 3 and "cluster.key" in said
+
+
+def test_a_node_starts_again_without_its_directory_only_if_another_has_one(tmp_path: Path) -> None:
+    cluster = LocalCluster(tmp_path, 3, 7001)
+    assert not cluster.has_lost_directory("n1")
+    (tmp_path / "n2").mkdir()
+    assert cluster.has_lost_directory("n1") and not cluster.has_lost_directory("n2")
 
 
 def refusal(terminal: Terminal, *arguments: str) -> str:

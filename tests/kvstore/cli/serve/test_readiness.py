@@ -1,0 +1,61 @@
+"""When a cluster on this machine counts as ready, and which web UI the line names."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from types import SimpleNamespace
+
+import pytest
+
+from kvstore.cli.serve.readiness import await_voters, ready_line
+
+NAMES = ["n1", "n2", "n3"]
+
+
+def client_of(role_of_n3, **told):
+    members = {"n1": "voter", "n2": "voter", "n3": role_of_n3}
+    quiet = {"fenced": None, "refused_by": {}, "waits_for": "", "alarms": (), "unrecorded": ()}
+    shared = {"members": members, "voters_wanted": 3, "rebuilding": (), "rebuilt_at": {}, **quiet, **told}
+    statuses = {
+        name: SimpleNamespace(node=name, member=role, is_counted=role == "voter", **shared)
+        for name, role in members.items()
+    }
+    return SimpleNamespace(status_all=lambda **_: statuses)
+
+
+@pytest.mark.parametrize(
+    ("client", "late"),
+    [
+        (client_of("voter", rebuilt_at={"n3": 1}), []),
+        (client_of("learner", rebuilding=("n3",)), ["n3"]),
+        (client_of("learner", rebuilt_at={"n3": 1}), ["n3"]),
+        (client_of("learner"), []),
+    ],
+    ids=["rebuilt", "being rebuilt", "about to vote", "demoted by an operator"],
+)
+def test_a_rebuilt_node_is_awaited_until_it_votes(client, late):
+    assert await_voters(client, lambda: NAMES, 3, until=0.0) == late
+
+
+@contextmanager
+def serving(title):
+    class Page(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.wfile.write(f"HTTP/1.0 200 OK\r\n\r\n<title>{title}</title>".encode())
+
+    with HTTPServer(("127.0.0.1", 0), Page) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        try:
+            yield f"127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def test_another_program_is_not_announced_as_the_web_ui():
+    with serving("Another program") as other, serving("Assent") as own:
+        assert ready_line([other, own]) == f"The cluster is ready. Its web UI is at http://{own}/"
+        assert ready_line([other]) == "The cluster is ready."
