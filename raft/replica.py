@@ -218,10 +218,10 @@ class Replica(CommandApi, OperatorApi):
         """The membership in force on this replica. Until it is committed, it may be taken back."""
         return self._configuration
 
-    def wait_for_leader(self, timeout_seconds: float) -> NodeId:
+    def wait_for_leader(self, timeout_seconds: float | None) -> NodeId:
         """Wait until this replica knows a leader, and return it. Raises NotLeader(None) when time is up."""
         self._refuse_if_forked()
-        seconds = usable_timeout(timeout_seconds)
+        seconds = None if timeout_seconds is None else usable_timeout(timeout_seconds)
         with self._changed:
             self._changed.wait_for(lambda: self._is_over or self._role.leader_id, seconds)
             if self._is_over or self._role.leader_id is None:

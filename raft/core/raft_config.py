@@ -63,6 +63,7 @@ class RaftConfig:
         for name in self.__slots__:
             value = getattr(self, name)
             least = 0 if name in _MAY_BE_ZERO else 1
-            if value < least:
+            if not value >= least:
                 raise BadArgument(f"{name} is {value}, and must be at least {least}")
-        assert self.incarnation < 1 << 31, f"incarnation {self.incarnation} does not fit in 31 bits"
+        if self.incarnation >= 1 << 31:
+            raise BadArgument(f"incarnation {self.incarnation} does not fit in 31 bits")

@@ -144,7 +144,7 @@ def test_a_stop_before_the_start_gives_everything_back(tmp_path: Path) -> None:
 def test_an_operator_may_wait_without_a_limit(tmp_path: Path) -> None:
     members = {"n1": f"ipc://{tmp_path}/n1.peer"}
     with Replica("n1", Adder(), members=members, storage=MemoryStorage()) as replica:
-        assert replica.wait_for_leader(float("inf")) == "n1"
+        assert replica.wait_for_leader(float("inf")) == replica.wait_for_leader(None) == "n1"
         assert replica.read_status(timeout_seconds=float("inf"))["last_index"] >= 1
         with pytest.raises(ValueError, match="NaN"):
             replica.read_status(timeout_seconds=float("nan"))
