@@ -57,6 +57,14 @@ def _short_collections() -> Iterator[None]:
     gc.collect()
 
 
+@pytest.fixture(autouse=True)
+def _outages_are_logged() -> Iterator[None]:
+    """The commands of the servers set this for their whole process, and some tests run them in this one."""
+    yield
+    if logger := sys.modules.get("kvstore.client.logger"):
+        logger.quiet_outage_seconds = 0.0
+
+
 @pytest.fixture
 def sighup() -> Iterator[None]:
     """Lets SIGHUP reach the programs that a test starts, even under nohup.
