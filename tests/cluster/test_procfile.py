@@ -9,7 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -78,6 +78,29 @@ def test_a_node_comes_back_even_without_its_directory_and_ctrl_c_ends_all(tmp_pa
     assert re.search(
         r"(?m)^[\d:]+ n\d\.1 +\| WARNING n\d seeds event=rebuild_begun member=n1", log.read_text()
     )
+
+
+def test_a_second_start_announces_nothing_and_a_closed_terminal_ends_all(tmp_path):
+    log = tmp_path / "log"
+    with honcho(tmp_path) as (process, _):
+        wait_for(lambda: "is ready" in log.read_text(), log.read_text)
+        ready = (tmp_path / "Procfile").read_text().splitlines()[-1].removeprefix("ready: ")
+        path = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
+        second = subprocess.run(
+            ["sh", "-c", ready], cwd=tmp_path, env=path, capture_output=True, text=True, timeout=WAIT_SECONDS
+        )
+        assert (second.returncode, second.stdout) == (1, "") and "run already" in second.stderr
+        started = psutil.Process(process.pid).children(recursive=True)
+        for each in [psutil.Process(process.pid), *psutil.Process(process.pid).children()]:
+            each.kill()  # honcho has a process of its own for each entry
+        process.wait(WAIT_SECONDS)
+        wait_for(lambda: not any(map(is_alive, started)), log.read_text)
+
+
+def is_alive(process):
+    with suppress(psutil.NoSuchProcess):
+        return process.status() != psutil.STATUS_ZOMBIE
+    return False
 
 
 def test_a_node_that_cannot_start_ends_all_with_its_reason(tmp_path):

@@ -145,8 +145,10 @@ class LocalCluster:
 
     def has_lost_directory(self, name: str) -> bool:
         """True if the node's directory is gone, and other nodes can fill a new one."""
-        left = [each for each in self.names if (self.directory / each).exists()]
-        return bool(left) and name not in left and os.access(self.directory, os.W_OK)
+        return self.has_data() and not (self.directory / name).exists() and os.access(self.directory, os.W_OK)
+
+    def has_data(self) -> bool:
+        return any((self.directory / name).exists() for name in self.names)
 
     def log_file(self, name: str) -> Path:
         return self.directory / f"{name}.log"

@@ -5,9 +5,12 @@ The Procfile runs this module with the directory of the nodes, their endpoints, 
 
 from __future__ import annotations
 
+import fcntl
+import os
 import signal
 import socket
 import sys
+import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
@@ -60,25 +63,26 @@ def _gets_its_vote_back(node: NodeStatus, statuses: list[NodeStatus]) -> bool:
     )
 
 
-def ready_line(pages: Sequence[str]) -> str:
-    """Names the first of these addresses at which a web UI answers. Each starts in a process of its own."""
+def ready_line(pages: Sequence[str], cluster_id: str) -> str:
+    """Names the first of these addresses that has the cluster's web UI. Each starts in its own process."""
     until = time.monotonic() + _PAGE_SECONDS
     for address in pages:
-        while not takes_connections(address) and time.monotonic() < until:
+        while (metrics := _metrics_at(address)) is None and time.monotonic() < until:
             time.sleep(LOOK_SECONDS)
-        if _has_web_ui(address):
+        if f'cluster_id="{cluster_id}"' in (metrics or ""):  # another program or cluster may have the port
             return f"The cluster is ready. Its web UI is at http://{address}/"
     return "The cluster is ready."
 
 
-def _has_web_ui(address: str) -> bool:
-    """Another program may have the port."""
+def _metrics_at(address: str) -> str | None:
+    """Returns None while nothing serves there, or a web UI has no answer from its node."""
     from http.client import HTTPConnection, HTTPException
 
     with suppress(OSError, HTTPException), closing(HTTPConnection(address, timeout=_PAGE_SECONDS)) as server:
-        server.request("GET", "/")
-        return b"<title>Assent</title>" in server.getresponse().read(4096)
-    return False
+        server.request("GET", "/metrics")
+        text = server.getresponse().read(1 << 20).decode(errors="replace")
+        return None if "\nassent_up 0" in text else text
+    return None
 
 
 def takes_connections(address: str) -> bool:
@@ -91,13 +95,32 @@ def takes_connections(address: str) -> bool:
         return False
 
 
-def _serves(client: Client, folders: list[Path]) -> bool:
-    """Another cluster may have the ports. Then the nodes of these folders are about to fail."""
+def _own_id(client: Client, folders: list[Path]) -> str:
+    """Returns the id of these folders' cluster once it serves. Another cluster may have the ports."""
     with suppress(AssentError, StorageError):
         client.get("/", timeout_seconds=0.5)
         own = {founding.cluster_id for founding in map(read_founding, folders) if founding}
-        return client.status(timeout_seconds=0.5).cluster_id in own
-    return False
+        if (cluster_id := client.status(timeout_seconds=0.5).cluster_id) in own:
+            return cluster_id
+    return ""
+
+
+def _hold(directory: str) -> None:
+    """A second start must not announce the cluster of the first."""
+    with suppress(OSError):  # the nodes tell what is wrong with the directory
+        os.makedirs(directory, exist_ok=True)
+        try:
+            fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit(f"The nodes in {directory} run already. Use those, or stop them first.")
+
+
+def _end_with_parent() -> None:
+    """A terminal that is closed ends honcho, but none of the processes that it has started."""
+    parent = os.getppid()
+    while os.getppid() == parent:
+        time.sleep(1.0)
+    os._exit(0)
 
 
 def _announce(directory: str, endpoints: str, pages: str) -> None:
@@ -107,7 +130,7 @@ def _announce(directory: str, endpoints: str, pages: str) -> None:
     names = [f"n{number}" for number, _ in enumerate(endpoints.split(","), 1)]
     warn_at = time.monotonic() + SERVE_SECONDS
     with Client(endpoints, keys="") as client:
-        while not _serves(client, [Path(directory, name) for name in names]):
+        while not (cluster_id := _own_id(client, [Path(directory, name) for name in names])):
             if time.monotonic() >= warn_at:
                 warn_at = inf
                 print("The cluster does not serve yet. `assent status` may say why.", flush=True)
@@ -115,11 +138,13 @@ def _announce(directory: str, endpoints: str, pages: str) -> None:
         late = await_voters(client, lambda: names, len(names), time.monotonic() + SERVE_SECONDS)
     for name in late:
         print(f"{name} does not count as a voter yet. `assent status` may say why.")
-    print(ready_line([] if remedy_if_missing() else pages.split(",")), flush=True)
+    print(ready_line([] if remedy_if_missing() else pages.split(","), cluster_id), flush=True)
 
 
 if __name__ == "__main__":
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+    _hold(sys.argv[1])
     _announce(*sys.argv[1:])
     signal.pause()  # honcho stops all processes when one ends

@@ -37,6 +37,7 @@ from kvstore.process.child_python import python_command, python_environment
 
 STOP_SECONDS = 5.0
 _RESTART_SECONDS = 1.0  # after a node was killed
+_BEGINS_ANEW = "The next start begins an empty cluster."
 # These would lead the nodes to another cluster. Other settings in the environment hold for all nodes.
 _NOT_FOR_THESE_NODES = (
     "ASSENT_CLUSTER",
@@ -75,7 +76,7 @@ def up(
 ) -> None:
     """Run a cluster on this machine until Ctrl-C, to try Assent or to develop with it.
 
-    A node that is killed starts again. So `kill -9` shows how a failure affects your program. If you also
+    After `kill -9`, a node starts again, so you can see how a failure affects your program. If you also
     delete its directory, the other nodes rebuild it. A terminal also shows the warnings of the nodes.
 
     Other nodes and watchers connect to ports 100 and 200 higher than clients, and browsers to ports 300
@@ -92,8 +93,8 @@ def up(
         with _Nodes(cluster, {"etcd": etcd_addresses, "http": pages}) as running:
             if sys.stderr.isatty():  # a script takes the first line for the sign of readiness
                 click.echo("The cluster starts. That takes a few seconds.", err=True)
-            running.await_service()
-            _greet(cluster, pages, running.names())
+            cluster_id = running.await_service()
+            _greet(cluster, cluster_id, pages, running.names())
             ctx.exit(running.watch_over(Proxies(cluster, etcd_addresses)))
 
 
@@ -148,10 +149,10 @@ def _check_ports(cluster: LocalCluster) -> None:
         )
 
 
-def _greet(cluster: LocalCluster, pages: dict[str, str], running: list[str]) -> None:
+def _greet(cluster: LocalCluster, cluster_id: str, pages: dict[str, str], running: list[str]) -> None:
     default = cluster.first_port == FIRST_PORT and cluster.size <= 3
     endpoints = ",".join(cluster.endpoints)
-    ready = ready_line([pages[name] for name in running if name in pages])
+    ready = ready_line([pages[name] for name in running if name in pages], cluster_id)
     click.echo(f"Serving at {endpoints}")
     click.echo(f"Data and logs are in {cluster.directory}")
     for line in (ready, *cluster.about_pages(pages)):
@@ -266,8 +267,8 @@ class _Nodes:
                 process_group=0,  # Ctrl-C is for this process, which then stops the nodes
             )
 
-    def await_service(self) -> None:
-        """Waits until the cluster answers and its nodes count. Raises an error if no majority serves."""
+    def await_service(self) -> str:
+        """Returns the cluster's id when its nodes count. Raises an error if no majority serves."""
         from kvstore.client import Client, logger
 
         logger.losses_need_handler = True
@@ -277,6 +278,7 @@ class _Nodes:
             while True:
                 try:
                     client.get("/", timeout_seconds=0.5)
+                    cluster_id = client.status(timeout_seconds=0.5).cluster_id
                     break
                 except AssentError:
                     ended = [name for name, process in self._processes.items() if process.poll() is not None]
@@ -285,6 +287,7 @@ class _Nodes:
             late = await_voters(client, self.names, self._cluster.size, until)
         for name in late:
             click.echo(f"{name} does not count as a voter yet. {self._end_of_log(name)}", err=True)
+        return cluster_id
 
     def names(self) -> list[str]:
         """Returns the nodes that run now."""
@@ -318,6 +321,8 @@ class _Nodes:
                 elif code == exit_codes.DISK_FAILED and self._cluster.has_lost_directory(name):
                     click.echo(f"{name} has lost its directory and starts again")
                     self._restart_at[name] = time.monotonic() + _RESTART_SECONDS
+                elif code == exit_codes.DISK_FAILED and not self._cluster.has_data():
+                    click.echo(f"{name} has ended, because all data is gone. {_BEGINS_ANEW}", err=True)
                 else:
                     click.echo(f"{name} has ended with code {code}. {self._end_of_log(name)}", err=True)
             for name, at in list(self._restart_at.items()):

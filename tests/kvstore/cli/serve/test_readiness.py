@@ -40,10 +40,12 @@ def test_a_rebuilt_node_is_awaited_until_it_votes(client, late):
 
 
 @contextmanager
-def serving(title):
+def serving(cluster_id):
     class Page(BaseHTTPRequestHandler):
         def do_GET(self):
-            self.wfile.write(f"HTTP/1.0 200 OK\r\n\r\n<title>{title}</title>".encode())
+            self.wfile.write(
+                f'HTTP/1.0 200 OK\r\n\r\nassent_build_info{{cluster_id="{cluster_id}"}} 1'.encode()
+            )
 
     with HTTPServer(("127.0.0.1", 0), Page) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
@@ -55,7 +57,7 @@ def serving(title):
             thread.join()
 
 
-def test_another_program_is_not_announced_as_the_web_ui():
-    with serving("Another program") as other, serving("Assent") as own:
-        assert ready_line([other, own]) == f"The cluster is ready. Its web UI is at http://{own}/"
-        assert ready_line([other]) == "The cluster is ready."
+def test_the_web_ui_of_another_cluster_is_not_announced():
+    with serving("c2") as other, serving("c1") as own:
+        assert ready_line([other, own], "c1") == f"The cluster is ready. Its web UI is at http://{own}/"
+        assert ready_line([other], "c1") == "The cluster is ready."
