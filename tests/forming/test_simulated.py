@@ -106,6 +106,7 @@ def test_a_restore_begins_again_if_its_only_copy_is_lost(world):
     world.settle(THREE)
 
 
+@pytest.mark.full
 def test_a_member_that_calls_during_a_restore_stops_it(world):
     world.restores = True
     world.start_in_any_order(NAMES[:4], allow_empty_source=True)
@@ -266,6 +267,7 @@ def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_ho
     world.settle(THREE)
 
 
+@pytest.mark.full
 def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
@@ -276,6 +278,7 @@ def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
     world.settle(["n1", "n3", "n4"])
 
 
+@pytest.mark.full
 def test_data_of_another_cluster_is_never_moved(world):
     other = SimulatedWorld(2, is_calm=True)
     stories.begin(other)
@@ -361,6 +364,7 @@ def test_a_retired_learner_wakes_nobody_and_gets_no_frames(world):
     assert not any(node.alarms for node in world.look().values())
 
 
+@pytest.mark.full
 def test_without_repair_an_operator_decides(world):
     world.start_in_any_order(NAMES[:4], no_repair=True)
     world.settle(THREE)

@@ -109,6 +109,7 @@ def test_keys_that_would_not_encrypt_are_refused(site):
     assert not (site.path / "n1").exists()
 
 
+@pytest.mark.full
 def test_a_replica_listens_at_one_address_and_logs_another(site):
     replica = site.start("n1", listen=site.at["n2"])
     assert (add(replica, 1), replica.members.addresses) == (1, site.members("n1"))
@@ -177,6 +178,7 @@ def test_a_forked_child_holds_no_lock_port_or_connection(site, kind):
     subprocess.run(command, cwd=ROOT, check=True, timeout=60)
 
 
+@pytest.mark.full
 def test_an_outdated_replica_tells_its_callers_and_its_hook_why(site):
     class Old(Adder):
         def _add(self, body):

@@ -41,6 +41,7 @@ def trio(tmp_path: Path) -> Iterator[Trio]:
         replica.stop()
 
 
+@pytest.mark.full
 def test_apply_returns_the_answer_and_any_replica_reads_it(trio: Trio) -> None:
     assert trio.leader().apply(b"5", timeout_seconds=PATIENCE_SECONDS) == b"5"
     for replica in trio.replicas.values():
@@ -58,6 +59,7 @@ def test_threads_may_apply_side_by_side(trio: Trio) -> None:
     assert leader.read(b"") == b"100"
 
 
+@pytest.mark.full
 def test_callbacks_run_on_the_thread_of_the_loop_and_must_not_wait_for_it(trio: Trio) -> None:
     leader = trio.leader()
     seen: list[object] = []

@@ -52,6 +52,7 @@ def test_a_read_that_shows_another_record_of_its_key_is_found() -> None:
         history.check_revisions(model)
 
 
+@pytest.mark.full
 def test_a_write_that_is_not_in_the_log_is_found() -> None:
     history, model = fresh()
     done(history, "put")[-1].value = b"never written"

@@ -74,6 +74,7 @@ def test_shapes_differ_and_so_do_their_runs() -> None:
     assert "crowds" in run_seed(SEED, 0.0, shape="crowded").swarm
 
 
+@pytest.mark.full
 def test_what_a_run_bounds_is_as_it_was_afterwards() -> None:
     before = streams.PAUSE_SECONDS_PER_SUBSCRIBER, watch.MAX_BATCHES
     run_seed(SEED, 0.0, shape="crowded")

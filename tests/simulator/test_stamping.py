@@ -25,6 +25,7 @@ def test_replicas_agree_and_a_jump_of_the_date_expires_nothing() -> None:
     assert [name for name in wanted if not counts[name]] == []
 
 
+@pytest.mark.full
 def test_a_time_that_runs_backwards_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         History, "tell_time", lambda self, time_ms: setattr(self.stamps, "counted_ms", time_ms)

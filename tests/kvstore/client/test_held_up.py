@@ -83,6 +83,7 @@ def test_a_loop_whose_every_round_is_long_still_gets_answers() -> None:
         assert asyncio.run(scenario(cluster)) < 40
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("asks_at_once", [False, True])
 def test_nothing_is_sent_into_a_connection_whose_end_is_reported(asks_at_once: bool) -> None:
     """Else nobody could say whether it was applied."""

@@ -85,6 +85,7 @@ def check_once_and_in_order(client, rounds):
     assert client._driving is None and not client._driver.is_sleeping
 
 
+@pytest.mark.full
 def test_a_put_is_interrupted_at_each_line(client):
     interrupter, seen = Interrupter(), {}
     for number in interrupter.rounds():
@@ -99,6 +100,7 @@ def test_a_put_is_interrupted_at_each_line(client):
     assert None in seen.values() and any(seen.values())
 
 
+@pytest.mark.full
 def test_the_first_put_of_a_client_is_interrupted_at_each_line(cluster, client):
     """It opens a connection and a session. Where libzmq's sockets are half made, they are left to Python."""
     interrupter = Interrupter("core.py", "links.py", "session.py", "engine.py", "waiting_threads.py")
@@ -140,6 +142,7 @@ def test_the_write_of_another_thread_goes_on_and_is_applied_once(cluster, client
     assert client.counters["interrupts"] == 1 and cluster.applied(b"/other") == 1
 
 
+@pytest.mark.full
 def test_a_watch_misses_nothing_if_the_call_that_reads_its_socket_is_interrupted(cluster, client):
     interrupter, written = Interrupter("engine/watches.py", "engine/watch.py"), []
     with client.watch("/w") as watch, Client(cluster.endpoints) as writer:
@@ -152,6 +155,7 @@ def test_a_watch_misses_nothing_if_the_call_that_reads_its_socket_is_interrupted
     assert len(written) > 30
 
 
+@pytest.mark.full
 def test_mending_is_interrupted_at_each_line(cluster, client):
     interrupter = Interrupter("engine.py", "waiting_threads.py", "session.py")
     with client.watch("/later/", prefix=True) as watch:

@@ -126,6 +126,7 @@ def test_a_copy_for_another_process_has_the_name_of_the_file_and_no_secret(
         assert repr(doorkeeper.client.secret) not in repr(vars(client))
 
 
+@pytest.mark.full
 def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """Whichever of the cluster's keys a node listens with."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))
@@ -155,6 +156,7 @@ def test_a_client_whose_key_was_removed_is_told(
         assert client.get("/a") is not None
 
 
+@pytest.mark.full
 def test_a_watcher_whose_key_is_refused_says_so_once_and_goes_on_with_a_new_file(
     doorkeeper: Doorkeeper,
     cluster: FakeCluster,

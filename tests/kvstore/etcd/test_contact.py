@@ -40,6 +40,7 @@ def demanding(proxy: CalledProxy) -> CalledProxy:
     return other
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("fault", ["no leader", "hangs", "dead"])
 def test_without_a_leader_only_those_who_require_one_are_refused(quick_beats, fault):
     async def scenario(proxy: CalledProxy) -> None:

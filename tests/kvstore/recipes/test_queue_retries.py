@@ -214,6 +214,7 @@ def test_a_plain_job_may_be_as_large_as_in_the_last_release(client):
         assert len(job.value) == 1_572_000
 
 
+@pytest.mark.full
 def test_more_delayed_jobs_than_a_transaction_may_look_at(client, clock):
     queue, keys = Queue(client, "/queue"), QueueKeys(b"/queue")
     for batch in range(161):

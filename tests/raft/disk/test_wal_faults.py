@@ -138,6 +138,7 @@ def test_every_call_fails_once(then: str) -> None:
         goes_on(disk, recovered)
 
 
+@pytest.mark.full
 def test_every_write_is_short_once() -> None:
     """The system may say that it wrote less than it was given."""
     writes = undisturbed()[1].calls.count("pwrite")

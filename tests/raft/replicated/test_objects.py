@@ -120,6 +120,7 @@ def start(name, network, **options):
     )
 
 
+@pytest.mark.full
 def test_threads_and_tasks_call_at_all_replicas():
     async def main():
         network = MemoryNetwork()
@@ -245,6 +246,7 @@ def test_a_rehearsal_says_when_it_cannot_try_hash_seeds():
         Rehearsal(Local, seed=1).check()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_fingerprints_fence_the_replica_that_differs(is_busy):
     world = Production(Odd)

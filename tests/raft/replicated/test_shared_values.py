@@ -113,6 +113,7 @@ def is_equal(one, other):
     return True
 
 
+@pytest.mark.full
 def test_drawn_graphs_come_back_with_one_fingerprint():
     for seed in range(60):
         value = graph(Random(seed))

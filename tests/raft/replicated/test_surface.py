@@ -47,6 +47,7 @@ def test_a_wrong_name_is_a_value_error():
         replicate(Stock(), "n4", members={"n1": "127.0.0.1:1"}, storage=MemoryStorage())
 
 
+@pytest.mark.full
 def test_a_waiter_is_woken_by_the_change_itself(start, monkeypatch):
     monkeypatch.setattr(bound, "LOOK_SECONDS", 1000)
     one, two = start("n1", "n2"), start("n2", "n1")

@@ -45,6 +45,7 @@ def test_any_tree_survives_json(tree: Tree) -> None:
     assert json_toml.parse(json_toml.dump(tree, "json").decode(), "json") == tree
 
 
+@pytest.mark.full
 @settings(max_examples=200, deadline=None)
 @given(TREES, st.sampled_from(("json", "toml")))
 def test_file_to_keys_to_file(tree: Tree, format_name: str) -> None:

@@ -128,6 +128,7 @@ def test_drawn_imports_agree_with_the_model(store, tiny, monkeypatch, seed):
             assert len({each.change for each in pieces}) == 1 and pieces[0][1:] == (taken, True)
 
 
+@pytest.mark.full
 def test_a_large_file_takes_pieces_whose_events_are_all_published(store):
     before = store.revision()
     assert store.take({f"k{number}": "v" for number in range(8193)}).stdout == "imported 8193\n"

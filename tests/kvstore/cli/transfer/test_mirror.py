@@ -138,6 +138,7 @@ def test_a_run_makes_the_target_equal_whatever_happened_before(first_seed, monke
             assert copy(source, target).is_equal and target.now == revision, seed
 
 
+@pytest.mark.full
 def test_a_lease_that_ends_in_the_target_during_a_run_is_never_overlooked():
     for seed in range(200):
         random, source, target = Random(seed), Store(), Store()

@@ -191,6 +191,7 @@ def test_leases_follow_etcd_until_a_last_run_has_finished(both, monkeypatch):
         both.take_over()
 
 
+@pytest.mark.full
 def test_a_value_that_leaves_no_room_for_a_message_is_signed_too(both):
     both.etcd.put("/a", bytes(MAX_PUT_BYTES - 2))
     both.take_over(prepare=True)
@@ -226,6 +227,7 @@ def test_a_spared_key_that_is_deleted_here_comes_from_etcd(both):
     assert both.take_over().equal and both.ours.get("/b").value == b"theirs"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "puts", [0, 1, 4], ids=["at a lower revision", "with another value", "with a later key"]
 )

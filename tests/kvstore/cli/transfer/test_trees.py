@@ -200,6 +200,7 @@ def test_an_empty_tree_is_imported(cluster: FakeCluster) -> None:
     assert run(cluster, "import", "-", "--format", "json", data=b"{}").stdout == "imported 0\n"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("words", "count"), [((), 2), ((), 8104), (("--if-absent",), 2701)])
 def test_an_import_that_fits_into_one_transaction_is_one_revision(words, count) -> None:
     tree = json.dumps({f"k{number}": "new" for number in range(count)})

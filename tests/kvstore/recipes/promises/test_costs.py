@@ -149,6 +149,7 @@ def missed_runs(count):
     return call
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("backlog", [delayed_jobs, missed_runs])
 def test_ten_times_the_backlog(backlog):
     few, many = (requests_of(backlog(count), 1, 1, 0) for count in (FEW, 10 * FEW))
