@@ -13,10 +13,10 @@ with Client() as client:
     while True:
         try:
             with client.election("/cron/leader").campaign(me) as leadership:
-                print(me, "leads, token", leadership.token, flush=True)
+                print(f"{me} leads, token {leadership.token}", flush=True)
                 while not leadership.lost.wait(PAUSE_SECONDS):
                     result = Operation.put("/cron/last", f"{me} at {time.time():.0f}")
                     client.txn().when(leadership.is_held()).then(result).commit()  # only while it leads
         except AssentError as error:
-            print(me, "does not lead:", error, flush=True)
+            print(f"{me} does not lead: {error}", flush=True)
             time.sleep(1)

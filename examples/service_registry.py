@@ -20,7 +20,7 @@ with Client() as client:
                     with services.register(name, address, is_healthy=lambda: not Path("sick").exists()):
                         signal.pause()
                 except AssentError as error:  # from the first attempt: later ones are made in the background
-                    print("not registered:", error, flush=True)
+                    print(f"not registered: {error}", flush=True)
                     time.sleep(1)
         case ["call", name]:
             with services.find(name) as instances:

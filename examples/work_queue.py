@@ -22,10 +22,10 @@ with Client() as client:
             while True:
                 try:
                     with slots, jobs.take() as job, rate:
-                        print(os.getpid(), "does", job.value.decode(), flush=True)
+                        print(f"{os.getpid()} does {job.value.decode()}", flush=True)
                         time.sleep(0.2)
                 except AssentError as error:  # another worker does the job again
-                    print(os.getpid(), "begins anew:", error, flush=True)
+                    print(f"{os.getpid()} begins anew: {error}", flush=True)
                     time.sleep(1)
         case _:
             sys.exit(__doc__)
