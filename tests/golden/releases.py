@@ -1,6 +1,6 @@
 """The programs of releases, for tests that run them beside the present code.
 
-The last release runs in one cluster with this one. Of the one before, only the clients are promised to work.
+The nodes of `UPGRADABLE` run in one cluster with this version. Of older releases, only the clients must work.
 """
 
 from __future__ import annotations
@@ -8,8 +8,9 @@ from __future__ import annotations
 from pathlib import Path
 from shutil import unpack_archive
 
-LAST = "0.6.0"
-LAST_CLUSTER_VERSION = 5  # the newest that it knows
+LAST = "0.7.0"
+UPGRADABLE = "0.6.0", LAST  # users of 0.6 may skip 0.7
+LAST_CLUSTER_VERSION = 5  # the newest that they know
 PROGRAM = Path(__file__).with_name(f"program-{LAST}.zip")
 
 
