@@ -6,6 +6,9 @@ connection that has most when a port holds too much. It takes a thread, because 
 
 The kernel tells how much a connection has received, and the port counts what it has read. The thread sleeps
 until bytes arrive, and asks the kernel only if the process has grown. All this needs Linux and TCP.
+
+libzmq stops reading a connection that sends after another one has taken its routing id. It never reports the
+end of that connection, and keeps its descriptor and its last frame. So the thread notes such ends, too.
 """
 
 from __future__ import annotations
@@ -22,53 +25,46 @@ from typing import Final
 
 from actors import sockets
 from actors.errors import LibraryCannotStart
+from actors.probes import MEMORY_FIGURES
 
-_MEMORY_FIGURES: Final = "/proc/self/statm"
 _PAUSE_SECONDS: Final = 0.01  # between two looks
 _GROWTH_BYTES: Final = 1 << 20
 # Heartbeats of ZMTP are received and never read. They do not add up if they stay below this.
 _FORGIVEN_BYTES_PER_SECOND: Final = 16 << 10
-_FRAME_MEMORY_BYTES: Final = 128  # what libzmq needs for a waiting frame beside its content, roughly
-_FLOOD_FRAMES: Final = 256  # read between two looks: those that wait are probably of the same size
 # Nodes send each other heartbeats all the time. Older connections of the peer port therefore do not wake the
 # thread until the process grows, which it checks once in this time.
 _REST_SECONDS: Final = 1.0
 _KEEN_SECONDS: Final = 5.0
-
-
-def can_bound(endpoint: str) -> bool:
-    return endpoint.startswith("tcp://") and sys.platform == "linux" and os.path.exists(_MEMORY_FIGURES)
+_HUNG_UP: Final[int] = getattr(select, "EPOLLRDHUP", 0)
 
 
 class Inflow:
     """What came through one descriptor. The loop counts what it reads, and the thread does the rest."""
 
     __slots__ = (
-        *("backlog", "frames", "identity", "is_open", "looked_at", "opened_at", "read_bytes"),
-        *("received_bytes", "seen_bytes", "seen_frames", "unread_bytes", "weight"),
+        *("backlog", "held_bytes", "identity", "is_open", "looked_at", "opened_at", "read_bytes"),
+        *("received_bytes", "seen_bytes", "unread_bytes"),
     )
 
     def __init__(self, backlog: Backlog) -> None:
         self.backlog = backlog
-        self.read_bytes = self.frames = 0
-        self.seen_bytes = self.seen_frames = self.received_bytes = 0  # at the last look
+        self.read_bytes = 0
+        self.seen_bytes = self.received_bytes = 0  # at the last look
         self.unread_bytes = 0  # likewise; with what former connections of this descriptor have left
-        self.weight = 1.0  # the memory for each unread byte
+        self.held_bytes = 0  # unread although the connection is over and the port was drained
         self.looked_at = self.opened_at = 0.0
         self.identity = 0  # of the socket; the descriptor may belong to another one before the loop knows
         self.is_open = False  # and not cut
 
     def left_bytes(self) -> int:
-        return int(self.weight * max(0, self.unread_bytes - (self.read_bytes - self.seen_bytes)))
+        return max(0, self.unread_bytes - (self.read_bytes - self.seen_bytes))
 
     def look(self, received_bytes: int, now: float) -> None:
-        read_bytes, frames = self.read_bytes - self.seen_bytes, self.frames - self.seen_frames
+        read_bytes = self.read_bytes - self.seen_bytes
         seconds, arrived_bytes = now - self.looked_at, max(0, received_bytes - self.received_bytes)
         forgiven_bytes = int(seconds * _FORGIVEN_BYTES_PER_SECOND)
         self.unread_bytes = max(0, self.unread_bytes + arrived_bytes - read_bytes - forgiven_bytes)
-        is_flood = frames >= _FLOOD_FRAMES and seconds < 10 * _PAUSE_SECONDS
-        self.weight = 1.0 + _FRAME_MEMORY_BYTES * frames / max(1, read_bytes) if is_flood else 1.0
-        self.seen_bytes, self.seen_frames = self.seen_bytes + read_bytes, self.seen_frames + frames
+        self.seen_bytes += read_bytes
         self.received_bytes, self.looked_at = self.received_bytes + arrived_bytes, now
 
 
@@ -81,6 +77,7 @@ class Backlog:
         self.inflows: dict[int, Inflow] = {}  # by descriptor
         self.behind: dict[int, Inflow] = {}  # those that had unread bytes at their last look
         self.ended: dict[int, Inflow] = {}  # those whose connection has ended, until the port is drained
+        self.gone: dict[int, float] = {}  # since when a connection is over, until libzmq reports that
         self.cuts: deque[int] = deque()  # the unread bytes of each connection that was cut, for the log
 
     def left_by_ended(self) -> int:
@@ -89,6 +86,10 @@ class Backlog:
     def is_crowded(self) -> bool:
         """Tells whether new connections have to wait: a client that was cut would fill the port again."""
         return self.left_by_ended() > self.most_bytes // 8
+
+    def stuck(self, before: float) -> list[Inflow]:
+        """Returns the connections that were over before this time, and that libzmq still holds."""
+        return [self.inflows[number] for number, since in self.gone.copy().items() if since < before]
 
     def cut_largest(self) -> None:
         """Ended connections may leave as much again. More takes room from the others, but never all."""
@@ -102,6 +103,7 @@ class Backlog:
             self.behind[number].is_open = False
             if _identity(number) == self.behind[number].identity:
                 self.cuts.append(size_bytes)
+                self.gone.setdefault(number, time.monotonic())
                 sockets.cut(number)
 
 
@@ -119,7 +121,7 @@ class BacklogWatch:
         try:
             with ExitStack() as undo:
                 self._arrivals = undo.enter_context(select.epoll())
-                self._memory = os.open(_MEMORY_FIGURES, os.O_RDONLY)
+                self._memory = os.open(MEMORY_FIGURES, os.O_RDONLY)
                 undo.callback(os.close, self._memory)
                 self._ending = os.eventfd(0)
                 undo.callback(os.close, self._ending)
@@ -133,9 +135,11 @@ class BacklogWatch:
         identity, now = _identity(number), time.monotonic()
         with self._lock:
             inflow = backlog.inflows.get(number) or backlog.inflows.setdefault(number, Inflow(backlog))
-            inflow.is_open, inflow.identity, inflow.received_bytes = True, identity, 0
+            inflow.is_open, inflow.identity = True, identity
+            inflow.received_bytes = inflow.held_bytes = 0
             inflow.looked_at = inflow.opened_at = now
             backlog.ended.pop(number, None)
+            backlog.gone.pop(number, None)
             self._open[number] = inflow
         self._listen_to(number)
         if self._thread.ident is None:
@@ -146,6 +150,7 @@ class BacklogWatch:
         with self._lock:
             if (inflow := backlog.inflows.get(number)) is not None:
                 inflow.is_open, backlog.ended[number] = False, inflow
+                backlog.gone.pop(number, None)
                 if self._open.get(number) is inflow:
                     del self._open[number]
 
@@ -155,6 +160,10 @@ class BacklogWatch:
                 number, _ = backlog.ended.popitem()
                 del backlog.inflows[number]
                 backlog.behind.pop(number, None)
+            for number in backlog.behind.keys() & backlog.gone.keys():
+                inflow = backlog.behind.pop(number)
+                inflow.held_bytes += inflow.left_bytes()
+                inflow.unread_bytes = 0
 
     def close(self) -> None:
         if sys.platform == "linux":
@@ -167,7 +176,7 @@ class BacklogWatch:
         # libzmq mostly takes the bytes before the kernel reports them. It reports a writable socket anyway.
         if sys.platform == "linux":
             with suppress(OSError):  # the connection has ended
-                self._arrivals.register(number, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
+                self._arrivals.register(number, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET | _HUNG_UP)
 
     def _resident_bytes(self) -> int:
         return int(os.pread(self._memory, 128, 0).split()[1]) * mmap.PAGESIZE
@@ -182,6 +191,9 @@ class BacklogWatch:
                 return
             self._stirred |= numbers
             resident_bytes, now = self._resident_bytes(), time.monotonic()
+            for number, events in arrivals:
+                if events & _HUNG_UP:
+                    self._note_gone(number, now)
             if resident_bytes >= least_bytes + _GROWTH_BYTES:
                 least_bytes = resident_bytes
                 self._stirred |= self._resting
@@ -194,6 +206,12 @@ class BacklogWatch:
                 self._rest(numbers, now)
             if numbers:
                 time.sleep(_PAUSE_SECONDS)
+
+    def _note_gone(self, number: int, now: float) -> None:
+        with self._lock:  # the descriptor may belong to a new connection by this time
+            if (inflow := self._open.get(number)) is not None and sockets.has_ended(number):
+                inflow.is_open = False
+                inflow.backlog.gone.setdefault(number, now)
 
     def _rest(self, numbers: set[int], now: float) -> None:
         for number in numbers:

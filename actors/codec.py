@@ -65,7 +65,7 @@ class _Kind:
     """How one class is encoded and decoded; owned by its Codec."""
 
     __slots__ = (
-        "build", "fields", "hints", "integers", "may_refuse", "plain", "readers", "restore", "tag",
+        "build", "converters", "fields", "hints", "integers", "plain", "readers", "restore", "tag",
     )  # fmt: skip
 
     def __init__(
@@ -84,7 +84,7 @@ class _Kind:
         self.plain: tuple[type, ...] | None = None  # the fields' types, if all are plain scalars
         self.integers: Fields = _no_integers  # the integers among its fields, if it is plain
         self.hints: dict[str, object] = {}  # the annotations of its fields in their order, if it is remote
-        self.may_refuse = False  # `build` runs code of the program, which may raise
+        self.converters: tuple[tuple[int, Callable[[Any], object]], ...] = ()  # of `restore`, by place
 
 
 class _ArrayBudget:
@@ -137,8 +137,7 @@ class Codec:
         enumeration, one of these or None, or a list or tuple of these. An int is in 0..2**63-1, and a list
         has at most 65 536 elements.
 
-        A sender tries `decode` or `__post_init__` on each message for another node, to learn whether that
-        would refuse it. `always_decodes=True` saves that time, if the class takes back all that it gives.
+        Only the receiver runs `decode` or `__post_init__`. `always_decodes` is accepted, and has no effect.
         """
         assert 0 <= tag < 2**31, f"tag {tag} of {cls.__name__} is out of range"
         assert tag not in self._by_tag, f"tag {tag} of {cls.__name__} is taken"
@@ -156,10 +155,10 @@ class Codec:
             hints = _class_hints(cls, must_resolve=remote)
             fields, build = _field_getter(cls, names), cls
         readers = tuple(reader_for(hints[name]) for name in names) if remote else None
-        restore = build if decode else _converting(build, _converters(names, hints))
-        kind = _Kind(tag, fields, build, restore, readers)
+        converters = () if decode else _converters(names, hints)
+        kind = _Kind(tag, fields, build, _converting(build, converters), readers)
         kind.hints = {name: hints[name] for name in names} if remote else {}
-        kind.may_refuse = not always_decodes and (decode is not None or hasattr(cls, "__post_init__"))
+        kind.converters = converters
         if remote and all(hints[name] in PLAIN_TYPES for name in names) and len(names) <= MAX_PLAIN_FIELDS:
             kind.plain = tuple(hints[name] for name in names)  # type: ignore[misc]
             if places := [place for place, name in enumerate(names) if hints[name] is int]:
@@ -183,7 +182,7 @@ class Codec:
         kind = self._by_class.get(type(message)) or _unregistered(message)
         fields = kind.fields(message)
         frame = self._frame(kind, fields)
-        if kind.restore is not kind.build or not _SCALAR_TYPES.issuperset(map(type, fields)):
+        if kind.converters or not _SCALAR_TYPES.issuperset(map(type, fields)):
             self.check_local(message, frame)
         return frame
 
@@ -195,8 +194,8 @@ class Codec:
         kind = self._by_class[type(message)]
         try:
             fields = msgpack.unpackb(memoryview(frame)[1:])[1]
-            if kind.restore is not kind.build and not kind.may_refuse:
-                kind.restore(*fields)
+            for place, convert in kind.converters:
+                convert(fields[place])
         except Exception as error:
             raise ValueError(f"no actor can receive this {type(message).__name__}: {error}") from error
 
@@ -207,23 +206,24 @@ class Codec:
         """
         kind = self._by_class.get(type(message)) or _unregistered(message)
         fields = kind.fields(message)
-        if tuple(map(type, fields)) == kind.plain and not kind.may_refuse:
+        if tuple(map(type, fields)) == kind.plain:
             bits = 0
             for number in kind.integers(fields):
                 bits |= number  # negative if any of them is
             if 0 <= bits <= LARGEST_INTEGER:
                 return self._frame(kind, fields)
         frame = self._frame(kind, fields)
-        if kind.may_refuse or not _are_plainly_right(fields, kind.hints):
+        if not _are_plainly_right(fields, kind.hints):
             self.check_remote(message, frame)
         return frame
 
     def check_remote(self, message: object, frame: bytes) -> None:
-        """Raises ValueError if decode_remote() would refuse the fields in this message's frame."""
+        """Raises ValueError if decode_remote() would refuse the fields' types. It builds no message."""
         kind = self._by_class[type(message)]
         try:
             if kind.readers is not None:
-                self.decode_remote(frame)
+                _, offset = read_integer(frame, len(_LONE_PREFIX))
+                read_fields(frame, offset, kind.readers)
         except MalformedFrame as error:
             what = type(message).__name__ + self._refused_field(kind, kind.fields(message))
             raise ValueError(f"no other node would accept this {what}: {error.reason}") from error

@@ -92,10 +92,6 @@ class Connections:
         self._young.pop(number, None)
         self._old.discard(number)
 
-    def clear(self) -> None:
-        self._young.clear()
-        self._old.clear()
-
     def let_in(self, now: float) -> bool:
         """Decides whether one of the young connections may stay."""
         born_before = now - self._youth_seconds
@@ -181,7 +177,7 @@ class ConnectionLimit:
         endpoint = f"inproc://connections-of-{port}"
         events = zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | _FAILED
         # The connections of a listener that is closed end without a report.
-        socket.monitor(endpoint, events if keyed is None else events | zmq.EVENT_CLOSED)
+        socket.monitor(endpoint, events | zmq.EVENT_CLOSED)
         monitor = self._context.socket(zmq.PAIR)
         monitor.set(zmq.LINGER, 0)
         # Unlimited, because a full queue of reports would block the I/O thread. A report has a few bytes, and
@@ -214,6 +210,20 @@ class ConnectionLimit:
 
     def origins(self, port: str) -> Origins:
         return self._ports[port].origins
+
+    def clogged_ports(self) -> list[str]:
+        """Returns the ports whose places or memory are taken by connections that libzmq will never free."""
+        return [name for name, port in self._ports.items() if self._is_clogged(port)]
+
+    def _is_clogged(self, port: _LimitedPort) -> bool:
+        limits = self._limits
+        if port.backlog is None or not port.backlog.gone:
+            return False
+        stuck = port.backlog.stuck(time.monotonic() - limits.client_handshake_seconds)
+        most = limits.client_connections
+        if len(port.connections) >= most and len(stuck) > most // 8:
+            return True
+        return sum(each.held_bytes for each in stuck) > limits.unread_bytes
 
     def cut_senders(self, port: str, most_bytes: int) -> None:
         """Cuts the connections that have sent more than this in all. Their clients connect again."""
@@ -278,15 +288,17 @@ class ConnectionLimit:
             if port.backlog is not None:
                 self._follow_backlog(port, port.backlog, event, number, counters)
             if port.keyed is not None:
-                self._pass_on(port, port.keyed, event, number)
+                self._pass_on(port.keyed, event, number)
             if event == zmq.EVENT_ACCEPTED:
                 port.origins.open(number)
                 if not connections.add(number, now):
                     port.excess.add(number)
-            else:
-                port.origins.close(number)
-                connections.discard(number)
-                port.excess.discard(number)
+                continue
+            for ended in [number] if event == zmq.EVENT_DISCONNECTED else [*connections, *port.excess]:
+                port.origins.close(ended)
+                connections.discard(ended)
+                port.excess.discard(ended)
+                port.unasked.discard(ended)
         return True
 
     def _look_for_old_protocol(self, port: _LimitedPort, event: int, number: int, counters: Counters) -> None:
@@ -307,7 +319,7 @@ class ConnectionLimit:
         if event == zmq.EVENT_ACCEPTED:
             self._watch.begin(backlog, number)
         else:
-            for ended in [number] if event == zmq.EVENT_DISCONNECTED else port.connections:
+            for ended in [number] if event == zmq.EVENT_DISCONNECTED else [*backlog.inflows]:
                 self._watch.end(backlog, ended)
         while backlog.cuts:
             sizes = f"unread_bytes={backlog.cuts.popleft()} most={backlog.most_bytes}"
@@ -354,13 +366,10 @@ class ConnectionLimit:
         parts = [question.connection, b"", _ZAP_VERSION, question.request_id, status, b"", user_id, b""]
         self._questions.send_multipart(parts, zmq.DONTWAIT)
 
-    def _pass_on(self, port: _LimitedPort, keyed: KeyedConnections, event: int, number: int) -> None:
+    def _pass_on(self, keyed: KeyedConnections, event: int, number: int) -> None:
         if event == zmq.EVENT_ACCEPTED:
             keyed.open(number)
         elif event == zmq.EVENT_DISCONNECTED:
             keyed.close(number)
         else:
             keyed.close_all()
-            port.connections.clear()
-            port.excess.clear()
-            port.unasked.clear()

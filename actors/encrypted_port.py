@@ -23,7 +23,7 @@ from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import KeyPair
 from actors.drop_counters import Counters
 from actors.envelopes import ENVELOPE_MARK, split_envelope
-from actors.origins import address_at, is_generated
+from actors.origins import address_at, descriptor_of, is_generated
 from actors.port import Frames, Port
 from actors.publisher import Publisher
 from actors.sockets import Socket
@@ -202,7 +202,7 @@ class KeyedPort(Port):
         return self.connections.by_user_id.get(user_id) or self._meet(frame)
 
     def _meet(self, frame: zmq.Frame) -> KeyedConnection | None:
-        return self.connections.meet(str(frame.get("User-Id")), int(frame.get("__fd")))
+        return self.connections.meet(str(frame.get("User-Id")), descriptor_of(frame))
 
 
 def _next_generated_id(router: Socket) -> int:

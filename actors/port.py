@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -18,6 +19,7 @@ from actors.drop_counters import Counters
 from actors.envelopes import MAX_ENVELOPE_PARTS, MAX_PART_BYTES, has_envelope, split_envelope, with_envelope
 from actors.origins import Origins, address_at, descriptor_of
 from actors.patience import Patience
+from actors.probes import tells_descriptors
 from actors.publisher import Publisher
 from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, SOURCE, Socket
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
@@ -57,7 +59,19 @@ class Port:
         return self.limit.connections(self.name)
 
     def track_origins(self) -> None:
-        self._tracks_origins = True
+        self._tracks_origins = tells_descriptors(self.endpoint)
+
+    def listen_again(self) -> bool:
+        """Breaks all connections, while new ones wait in the listener. Returns False if it cannot."""
+        try:
+            listener = os.dup(int(self.socket.get(zmq.USE_FD)))
+        except OSError:  # no descriptor is left, or libzmq has made the listener for a network interface
+            return False
+        self.socket.unbind(self.endpoint)
+        self.socket.set(zmq.USE_FD, listener)
+        sockets.bind(self.socket, self.endpoint)
+        self.unsure.add(self.name)
+        return True
 
     def is_open(self, connection: bytes) -> bool:
         return split_envelope(connection)[0] in self._origins.by_name
@@ -118,7 +132,7 @@ class Port:
             taken, may_have_more = self._receive_subscriptions(self.publisher, limits, counters)
         else:
             taken, may_have_more = self._receive_frames(limits, counters)
-        if not may_have_more and self.backlog is not None and self.backlog.ended:
+        if not may_have_more and self.backlog is not None and (self.backlog.ended or self.backlog.gone):
             self.limit.note_drained(self.backlog)
         return taken, may_have_more
 
@@ -137,7 +151,6 @@ class Port:
             taken_bytes += size_bytes
             if backlog is not None and (inflow := backlog.inflows.get(_property(part, SOURCE))) is not None:
                 inflow.read_bytes += size_bytes + self._part_bytes
-                inflow.frames += 1
             if number < 2 and not int(self.socket.get(EVENTS)) & POLLIN:
                 return taken, False  # mostly there are one or two frames, and asking costs less than raising
             if taken_bytes >= limits.drain_bytes:
@@ -201,7 +214,6 @@ class Port:
         """Returns the content."""
         if self.backlog is not None and (inflow := self.backlog.inflows.get(descriptor_of(subscription))):
             inflow.read_bytes += len(subscription) + self._part_bytes + _SUBSCRIBE_BYTES
-            inflow.frames += 1
         return subscription.bytes
 
     def close(self) -> None:

@@ -51,6 +51,9 @@ class PrivatePort(Port):
     def track_origins(self) -> None:
         self._public.track_origins()
 
+    def listen_again(self) -> bool:
+        return self._public.listen_again()
+
     def is_open(self, connection: bytes) -> bool:
         return connection in self._streams or self._public.is_open(connection)
 

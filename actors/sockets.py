@@ -48,7 +48,8 @@ SOURCE = int(zmq.SRCFD)
 PART_BYTES = 9  # what a part takes on the wire beside its content, at most
 CURVE_BYTES = 33  # and what encryption adds to that
 
-_TCP_INFO = struct.Struct("=128xQ")  # up to tcpi_bytes_received, in Linux's struct tcp_info
+_TCP_INFO = struct.Struct("=B127xQ")  # tcpi_state and tcpi_bytes_received, in Linux's struct tcp_info
+_ESTABLISHED = 1
 _TCP = re.compile(r"tcp://(?P<host>[^;/]+):(?P<port>[0-9]+)")
 
 Socket = zmq.Socket[bytes]
@@ -311,15 +312,24 @@ def cut(number: int) -> None:
 
 def received_bytes(number: int) -> int:
     """Returns how much a connection has received; 0 if the system does not tell, as for a socket file."""
+    return _tcp_info(number)[1]
+
+
+def has_ended(number: int) -> bool:
+    """Tells whether either side has ended a connection; False if the system does not tell."""
+    return _tcp_info(number)[0] > _ESTABLISHED
+
+
+def _tcp_info(number: int) -> tuple[int, ...]:
     with suppress(OSError, struct.error):
         connection = posix.socket(fileno=number)
         try:
             if sys.platform == "linux":
                 info = connection.getsockopt(posix.IPPROTO_TCP, posix.TCP_INFO, _TCP_INFO.size)
-                return int(_TCP_INFO.unpack(info)[0])
+                return _TCP_INFO.unpack(info)
         finally:
             connection.detach()
-    return 0
+    return 0, 0
 
 
 def descriptor(socket: Socket) -> int:

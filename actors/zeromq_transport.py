@@ -26,7 +26,6 @@ import zmq
 from actors import sockets
 from actors.address import ANYBODY
 from actors.authenticated_connections import KeyedConnections
-from actors.backlog import can_bound
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import Guard
 from actors.drop_counters import Counters
@@ -38,6 +37,7 @@ from actors.peer_link import PeerLink
 from actors.peer_public_key_search import PeerKeys
 from actors.port import Port
 from actors.private_port import PrivatePort
+from actors.probes import can_bound, tells_descriptors
 from actors.publisher import Publisher
 from actors.refused_topics import MAX_REFUSED_BYTES
 from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, Socket
@@ -106,6 +106,8 @@ class ZeroMqTransport:
         self._open(PEER_PORT, sockets.peer_listener(self._context, self.limits), endpoint)
 
     def open_client_port(self, port: str, endpoint: str) -> None:
+        if self._guard is not None and not tells_descriptors(endpoint):
+            raise EndpointUnusable(endpoint, "on this system, keys work only over tcp://")
         self._open(port, sockets.client_listener(self._context, self.limits), endpoint)
 
     def open_publisher(self, port: str, endpoint: str) -> None:
@@ -322,6 +324,14 @@ class ZeroMqTransport:
             self._limit_is_due = self._connection_limit.serve(self._counters)
             self.ready_ports |= self._connection_limit.crowded_ports
             self.ready_ports |= {name for name, port in self._keyed.items() if port.connections.left_topics}
+            if not self._limit_is_due:  # each reported end is known
+                self._free_clogged_ports()
+
+    def _free_clogged_ports(self) -> None:
+        """libzmq frees a displaced connection only together with its listener."""
+        for name in self._connection_limit.clogged_ports():
+            if name not in self._publishers and self._ports[name].listen_again():
+                self._counters.report("port_reopened", f"port={name} remedy='let ZeroMQ choose routing ids'")
 
     def _clear_jam(self, port: str, publisher: Publisher, timeout_seconds: float | None) -> float | None:
         """Keeps new work from a jammed publisher. Returns the timeout, cut to the time of the next look."""

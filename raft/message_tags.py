@@ -101,7 +101,6 @@ def register_messages(codec: Codec) -> None:
         remote=True,
         encode=_append_fields,
         decode=_append_of_fields,
-        always_decodes=True,
     )
     for offset, cls in enumerate((*LOCAL_MESSAGES, *SNAPSHOT_MESSAGES)):
         codec.register(FIRST_LOCAL_TAG + offset, cls)

@@ -21,9 +21,9 @@ from actors import (
 from actors import peer_public_key_search as peer_keys
 from actors.address import ANYBODY
 from actors.authenticated_connections import HANDLE_BYTES, KeyedConnections
-from actors.backlog import can_bound
 from actors.connection_permissions import EVERYTHING
 from actors.peer_public_key_search import PeerKeys
+from actors.probes import can_bound
 from actors.sockets import received_bytes
 from actors.worker_transport import WorkerTransport
 from tests.actors.keyed_world import KeyedService, KeyedWorld, ListGuard, new_pair

@@ -68,9 +68,6 @@ def messages():
     for value in VALUES:
         for cls in (Plain, Lists, Mixed):
             yield from (cls(**{name: value}) for name in cls._fields)
-        changed = Picky()
-        changed.number = value
-        yield changed
 
 
 @pytest.mark.parametrize(
@@ -84,8 +81,6 @@ def messages():
 def test_the_sender_refuses_just_what_the_receiver_would(encode, decode, errors):
     refused = 0
     for message in messages():
-        if type(message) is Picky and encode == CODEC.encode_local:
-            continue  # within a node, only the receiver runs code of the program
         frame = CODEC.encode_one(message)
         try:
             decode(frame)
@@ -96,6 +91,16 @@ def test_the_sender_refuses_just_what_the_receiver_would(encode, decode, errors)
         else:
             assert encode(message) == frame
     assert refused > 40
+
+
+def test_a_sender_checks_the_types_and_runs_no_code_of_the_receiver():
+    changed = Picky()
+    changed.number = 2
+    assert CODEC.encode_remote(changed) == CODEC.encode_local(changed) == CODEC.encode_one(changed)
+    CODEC.check_remote(changed, CODEC.encode_one(changed))
+    changed.number = "two"
+    with pytest.raises(ValueError, match="Picky, because of its field number"):
+        CODEC.encode_remote(changed)
 
 
 def test_a_local_message_is_decoded_once():

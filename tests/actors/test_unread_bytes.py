@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import socket
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 import zmq
 
-from actors import TransportLimits, backlog
+from actors import TransportLimits, backlog, probes
 from tests.actors.raw_service import ANY, Service
 from tests.actors.world import DEADLINE_SECONDS, pump
 
 MEBIBYTE = 1 << 20
-on_linux = pytest.mark.skipif(not backlog.can_bound(ANY), reason="only Linux tells what has arrived")
+on_linux = pytest.mark.skipif(not probes.can_bound(ANY), reason="only Linux tells what has arrived")
 
 
 @pytest.fixture
@@ -104,3 +104,40 @@ def test_an_old_protocol_is_logged_and_a_mere_probe_is_not(service):
     with socket.create_connection((host, int(port))) as old:
         old.sendall(b"\xff" + bytes(7) + b"\x01\x7f\x01\x05\x00\x00")  # the greeting of a DEALER in ZMTP 2
         pump([service.system], lambda: service.system.counters["connection_wrong_protocol"])
+
+
+def test_large_frames_behind_many_small_ones_count_with_their_own_size():
+    inflow = backlog.Inflow(backlog.Backlog(64 * MEBIBYTE, has_heartbeats=False))
+    inflow.read_bytes = 3000 * 30
+    inflow.look(inflow.read_bytes + 30 * MEBIBYTE, 0.0)
+    assert inflow.left_bytes() == 30 * MEBIBYTE
+
+
+@on_linux
+@pytest.mark.parametrize(
+    ("limit", "size_bytes"),
+    [({"client_connections": 6}, 1), ({"unread_bytes": 4 * MEBIBYTE}, MEBIBYTE)],
+    ids=["places", "bytes"],
+)
+def test_displaced_clients_that_have_gone_keep_nobody_out(sockets, monkeypatch, limit, size_bytes):
+    monkeypatch.setattr(backlog, "_GROWTH_BYTES", 0)
+    service = Service(sockets, TransportLimits(client_handshake_seconds=0.5, **limit))
+    with closing(service.system), zmq.Context() as context, ExitStack() as stack:
+        former, turn, ends_at = None, 0, time.monotonic() + 6 * DEADLINE_SECONDS
+        while service.system.counters["port_reopened"] < 2:
+            assert time.monotonic() < ends_at
+            copy, turn = stack.enter_context(context.socket(zmq.DEALER)), turn + 1
+            copy.routing_id, copy.linger = b"worker", 1000
+            copy.connect(service.client_endpoint)
+            copy.send(b"%d" % turn)
+            for _ in range(10):
+                service.system.turn(0.01)
+            if former is not None:
+                former.send(bytes(size_bytes))
+                former.close()
+            former = copy
+        former.close()
+        other = sockets.client(service.client_endpoint)
+        pump(
+            [service.system], lambda: b"other" in service.actor.payloads(), each=lambda: other.send(b"other")
+        )
