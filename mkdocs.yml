@@ -132,6 +132,7 @@ nav:
       - docs/reference/chart.md
       - docs/reference/clocks.md
       - docs/reference/history.md
+      - docs/reference/files.md
       - docs/reference/etcd.md
       - docs/protocol.md
       - docs/disk.md

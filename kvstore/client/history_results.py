@@ -27,6 +27,7 @@ _MARK: Final = re.compile(
 
 # Why a plan leaves a key as it is.
 CHANGED_SINCE: Final = "changed since"
+MIXES: Final = "its list was changed since, and items would mix"
 LEASED: Final = "belongs to a lease"
 JOB: Final = "is the state of a job"
 PURGED: Final = "its value was purged"
@@ -34,6 +35,7 @@ FORGOTTEN: Final = "its earlier value is no longer known"
 TOO_LARGE: Final = "too large for a transaction"
 _CODES: Final = {
     CHANGED_SINCE: "changed_since",
+    MIXES: "changed_since",
     LEASED: "leased",
     JOB: "job",
     PURGED: "purged",

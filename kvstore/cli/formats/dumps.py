@@ -45,6 +45,16 @@ def items_of_dump(tree: Any, prefix: str) -> tuple[str, list[Item]] | None:
     return None
 
 
+def lacks_only_flags(tree: Any) -> bool:
+    """Tells whether `consul kv import` would take these rows. They may just as well be an ordinary list."""
+    if not tree or not any(_is_table_of(tree, (key, value)) for key, _flags, value in _CONSUL):
+        return False
+    try:
+        return items_of_dump([{"flags": 0, "Flags": 0, **row} for row in tree], "/") is not None
+    except (TreeError, UnicodeEncodeError):
+        return False
+
+
 def leased_keys(tree: Any) -> list[bytes]:
     """Returns the keys in a dump of etcd that had a lease. `items_of_dump` leaves them out."""
     rows = tree.get("kvs") or [] if _is_of_etcd(tree) else []

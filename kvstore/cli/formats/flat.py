@@ -1,8 +1,8 @@
 """Reads and writes .env, .properties and INI files: names and values, and in INI one level of tables.
 
 Programs differ in how they read these files. A line that they read in several ways is refused, and the
-message says how to write it. What is written is read back and compared, so that no value changes. No
-message shows a line or a value, which may be a secret.
+message says how to write it. What is written is read back and compared, except for values that only
+bash reads. No message shows a line or a value, which may be a secret.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ _OF_BASH = re.compile(
     r"|SECONDS|SHELLOPTS"
 )
 _EXPANDED_BY_DOTENV = re.compile(r"\$\{[^}:]*(?::-[^}]*)?\}")  # also within single quotes
+_EXPANDED_BY_BASH = re.compile(r"`|\$(?![ ']|\Z)")  # within double quotes
 _NAME_IN_ENV = re.compile(r"[\w./-]+")  # more lenient: some files use names such as paths
 _VARIABLE = re.compile(r"\$[{(A-Za-z_]|`")
 # In double quotes, \n, \", \\ and \$ are the only escapes that nearly all programs agree on.
@@ -85,7 +86,14 @@ def dump(tree: Tree, format_name: str) -> bytes:
     else:
         texts = _texts(tree, "", format_name)
     data = _written(texts, format_name)
-    if not _is_read_as(texts, data, format_name):
+    checked = data
+    if format_name == "env":  # a value for bash alone must be text, but the import need not read its quoting
+        texts = {
+            name: each if is_for_dotenv(each) else re.sub(r"[\\$`\r]", "", each)
+            for name, each in texts.items()
+        }
+        checked = _written(texts, format_name)
+    if not _is_read_as(texts, checked, format_name):
         refused = (
             path
             for path, part in _parts(texts)
@@ -197,16 +205,30 @@ def _dump_env(table: dict[str, str]) -> str:
     return "".join(f"{name}={_env_value(name, value)}\n" for name, value in table.items())
 
 
+def is_for_dotenv(value: str) -> bool:
+    """Whether python-dotenv gets this value unchanged from a .env file."""
+    if _EXPANDED_BY_DOTENV.search(value) or value.endswith("\\") or "\r" in value:
+        return False
+    return _fits_single_quotes(value) or not _EXPANDED_BY_BASH.search(value)
+
+
+def _fits_single_quotes(value: str) -> bool:
+    return "'" not in value and "\\\\" not in value
+
+
 def _env_value(name: str, value: str) -> str:
-    """Writes a value so that both bash and python-dotenv read it unchanged."""
+    """Writes a value so that bash reads it literally, and python-dotenv at least finds its end."""
+    if "\0" in value:
+        raise TreeError(name, f"cannot be written as env and read back, since it has a zero byte; {_OTHERS}")
     if _NEEDS_NO_QUOTES.fullmatch(value):
         return value
-    if not (_EXPANDED_BY_DOTENV.search(value) or value.endswith("\\") or "\0" in value):
-        if "'" not in value and "\\\\" not in value:
-            return f"'{value}'"
-        if "$" not in value and "`" not in value:
-            return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
-    raise TreeError(name, f"cannot be written as env and read back by both bash and python-dotenv; {_OTHERS}")
+    if value.endswith("\\") or "\r" in value:
+        # python-dotenv would take a closing quote for escaped, and read the next values as lines.
+        breaks = {"\n": r"$'\n'", "\r": r"$'\r'"}
+        return re.sub(r"[^\w./:-]", lambda found: breaks.get(found[0], "\\" + found[0]), value)
+    if _fits_single_quotes(value):
+        return f"'{value}'"
+    return '"' + _EXPANDED_BY_BASH.sub(r"\\\g<0>", value.replace("\\", "\\\\").replace('"', '\\"')) + '"'
 
 
 # ---- Java's properties ----

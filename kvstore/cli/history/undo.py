@@ -196,6 +196,10 @@ def revert(
             root, match = keys_of(client, path, prefix, after(when) if when and not backup else None)
         source = _Source(backup, key_file, is_archive=place is not None)
         repair = _revert_plan(ctx, client, Keys(root, match), source, when, jobs=jobs)
+        if not (repair.saved.plan.changes or repair.saved.plan.skipped):
+            present = records_steps(keys_of_path(root, match), 0, limit=1, keys_only=True)
+            if not client.lowlevel.run(present):
+                output.say(f"assent: {path} has no keys, now or then. Check its spelling: * is no wildcard")
         _carry_out(ctx, client, repair._replace(must_be_whole=True), Consent(**consent))
 
 

@@ -5,21 +5,33 @@ Knows the blocking client's reads. It writes nothing.
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.cli.formats.tree import Item
-from kvstore.errors import TooLarge
+from kvstore.cli.transfer.lists import FileList, Writes, list_of, lists_of, number_of
+from kvstore.cli.transfer.paced import Paced
+from kvstore.errors import BadRequest, PermissionDenied, TreeError, UpgradeNeeded
 from kvstore.protocol_codes import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
-    from kvstore.client import Client, KeyValue
+    from kvstore.client import KeyValue
 
 EXISTS: Final = "it exists"
 LEASED: Final = "it belongs to a lease"
-_ITEM: Final = re.compile(rb"(0|[1-9][0-9]*)(/|\Z)")  # how a key of an item goes on below its list
-_READ_WIDTH: Final = 60  # a transaction of reads has at most this many groups of this many reads
+MIXES: Final = "its list exists, and the fields of different items would mix"
+_PLACEHOLDERS: Final = (b"[]", b"{}", b"null")
+_MARKED_NUMBER: Final = re.compile(rb"/~2(?=[0-9]+(?:/|\Z))")  # a table's name that is no index
+_SHORT_LEASE_SECONDS: Final = 60  # such a lease is a sign of life, and no override
+# See docs/recipes/keys.md: a claim, a partition, a run and an instance; and the value of a rate limit.
+_RECIPE_KEY: Final = re.compile(
+    rb"/(?:jobs/[0-9a-f-]+/claim|partitions/[0-9]+|schedule/[0-9a-f]{8,}|[^/]+:[0-9]+)\Z"
+)
+_TURNS: Final = re.compile(rb"(?:-[0-9]+|[0-9]{13})(?: [0-9]{13})+")
 
 
 class Contents(NamedTuple):
@@ -38,6 +50,7 @@ class Storing(NamedTuple):
     if_absent: bool = False
     message: str = ""
     yes: bool = False
+    replace_lists: bool = False
 
 
 class Changes(NamedTuple):
@@ -47,6 +60,8 @@ class Changes(NamedTuple):
     deletes: list[bytes]
     left_out: dict[bytes, str]  # each key with the reason
     present: dict[bytes, KeyValue]  # the stored keys among all these
+    staying: Sequence[bytes] = ()  # numbered keys that a list of the file lacks, and that may be records
+    filled: frozenset[bytes] = frozenset()  # the deletes of placeholders
 
     def before(self, key: bytes) -> bytes | None:
         return self.present[key].value if key in self.present else None
@@ -56,81 +71,153 @@ class Changes(NamedTuple):
         return {key: value for key, value in self.puts.items() if self.before(key) != value}
 
 
-def changes_of(client: Client, contents: Contents, how: Storing) -> Changes:
+def changes_of(store: Paced, contents: Contents, how: Storing) -> Changes:
+    """Raises TreeError if an item of a list would get a field of another item."""
     wanted = dict(contents.items)
-    if how.replace:
-        found = client.walk(how.root)
-    else:  # the root may have many other keys, which the user may not even be allowed to read
-        found = _concerned(client, [*wanted], () if how.if_absent else contents.lists)
-    present = {item.key: item for item in found}
-    reason = EXISTS if how.if_absent else LEASED
-    left_out = {key: reason for key, item in present.items() if item.lease or how.if_absent}
+    present = {item.key: item for item in _concerned(store, wanted, contents.lists, how)}
+    if how.if_absent:
+        mixing = [each for each in lists_of(contents.lists, wanted, present.values()) if each.would_mix()]
+        left_out = {key: MIXES for each in mixing for item in each.wanted.values() for key in item}
+        left_out |= dict.fromkeys(present.keys() & wanted.keys(), EXISTS)
+    else:
+        left_out = dict.fromkeys(_spared(store, present.values(), wanted), LEASED)
     puts = {key: value for key, value in wanted.items() if key not in left_out}
-    deletes = sorted(present.keys() - wanted.keys() - left_out.keys() - set(contents.skipped))
-    return Changes(puts, deletes, left_out, present)
+    if how.if_absent:
+        return Changes(puts, [], left_out, present)
+    surplus = present.keys() - wanted.keys() - left_out.keys() - set(contents.skipped)
+    if how.replace:
+        return Changes(puts, sorted(surplus), left_out, present)
+    tables = _parents(puts, os.fsencode(how.root)) - wanted.keys() - set(contents.skipped)
+    filled = _placeholders(store, tables, os.fsencode(how.root))
+    surplus -= filled.keys()
+    deletes = sorted(surplus)
+    if surplus and not how.replace_lists:
+        lists = lists_of(contents.lists, wanted, present.values())
+        deletes = _dropped(store, lists, surplus, present, wanted)
+        _check_items(lists, surplus.difference(deletes))
+    staying = sorted(surplus.difference(deletes))
+    return Changes(puts, [*deletes, *filled], left_out, present | filled, staying, frozenset(filled))
 
 
-def items_of_former_lists(client: Client, contents: Contents, root: bytes) -> list[bytes]:
-    """Returns the stored keys of each list in whose place the file has a single value or a table."""
+def _concerned(
+    store: Paced, wanted: dict[bytes, bytes], lists: Sequence[bytes], how: Storing
+) -> list[KeyValue]:
+    if how.replace:
+        root, own = os.fsencode(how.root), []
+        with suppress(PermissionDenied):  # a right to the keys below a path does not cover its own key
+            own = [item for _key, item in store.read([root])]
+        return [*own, *store.prefix(root + b"/")]
+    # The root may have many other keys, which the user may not even be allowed to read.
+    others = [item.key for _path, item in _numbered(store, lists) if item.key not in wanted]
+    return [item for keys in ([*wanted], others) for _key, item in store.read(keys, likely=wanted)]
+
+
+def _numbered(store: Paced, paths: Sequence[bytes], below: bytes = b"/") -> list[tuple[bytes, KeyValue]]:
+    return [(path, item) for path, item in store.read(paths, below) if number_of(item.key, path) >= 0]
+
+
+def _parents(keys: Iterable[bytes], root: bytes) -> set[bytes]:
+    """Returns the paths above the keys, up to and including the root."""
     paths = set()
-    for key, _value in contents.items:
-        while key and len(key) >= len(root) and key not in paths:
+    for key in keys:
+        while (key := key.rpartition(b"/")[0]) and len(key) >= len(root) and key not in paths:
             paths.add(key)
-            key = key.rpartition(b"/")[0]
+    return paths
+
+
+def _placeholders(store: Paced, tables: set[bytes], root: bytes) -> dict[bytes, KeyValue]:
+    found: dict[bytes, KeyValue] = {}
+    for paths in tables - {root}, tables & {root}:  # the user may have no right to the root's own key
+        with suppress(PermissionDenied):
+            found.update(store.read(sorted(paths)))
+    return {key: item for key, item in found.items() if item.value in _PLACEHOLDERS and not item.lease}
+
+
+def _spared(store: Paced, present: Iterable[KeyValue], wanted: dict[bytes, bytes]) -> Iterable[bytes]:
+    """Yields the keys that have a lease, except for the temporary overrides of the file's values."""
+    is_short: dict[int, bool] = {}
+    for item in present:
+        if not item.lease:
+            continue
+        if wanted.get(item.key, item.value) == item.value or _is_of_recipe(item):
+            yield item.key
+            continue
+        if item.lease not in is_short:
+            seconds = None
+            with suppress(PermissionDenied):  # another user's lease: the setting must not vanish with it
+                seconds = store.ask(partial(store.client.lease_info, item.lease), 0).ttl_seconds
+            is_short[item.lease] = seconds is not None and seconds <= _SHORT_LEASE_SECONDS
+        if is_short[item.lease]:
+            yield item.key
+
+
+def _is_of_recipe(item: KeyValue) -> bool:
+    is_contender = item.key.rpartition(b"/")[2].lstrip(b"0") in (b"%x" % item.lease, b"%d" % item.lease)
+    return is_contender or bool(_RECIPE_KEY.search(item.key) or _TURNS.fullmatch(item.value))
+
+
+def _dropped(
+    store: Paced,
+    lists: list[FileList],
+    surplus: set[bytes],
+    present: dict[bytes, KeyValue],
+    wanted: dict[bytes, bytes],
+) -> list[bytes]:
+    """Returns the surplus keys of real lists. Asks the history only if the revisions leave a doubt."""
+    from kvstore.client.history.list_items import is_import
+    from kvstore.client.history.stamps import stamps_steps
+
+    def judged_by(writes: Writes) -> list[bytes]:
+        of_file = writes.of(item for key, item in present.items() if key in wanted)
+        return [item.key for each in lists for item in each.dropped(writes, of_file) if item.key in surplus]
+
+    dropped = judged_by(Writes({}, ()))
+    if len(dropped) < len(surplus) and any(0 in each.stored and each.surplus() for each in lists):
+        versions = {item.mod_revision: (key, item.mod_revision) for key, item in present.items()}
+        with suppress(BadRequest, UpgradeNeeded):  # cluster version 2 has no stamps
+            stamps = [*filter(None, store.run(partial(stamps_steps, [*versions.values()])))]
+            changes = {each.revision: each.piece.change for each in stamps if each.piece}
+            return judged_by(Writes(changes, {each.revision for each in stamps if is_import(each)}))
+    return dropped
+
+
+def _check_items(lists: list[FileList], staying: set[bytes]) -> None:
+    if inherited := [key for each in lists for key in each.inherited(staying)]:
+        more = f" and {len(inherited) - 1} more" if len(inherited) > 1 else ""
+        raise TreeError(
+            os.fsdecode(inherited[0]) + more,
+            "the file changes this item, which would inherit a field that the file lacks. Nothing was "
+            "written: add the field to the file, or delete it with --replace-lists",
+        )
+
+
+def as_stored(store: Paced, contents: Contents) -> Contents:
+    """Lets a table with the names 0, 1 and so on address the numbered keys that are stored in its place."""
     lists = set(contents.lists)
-    others = [path for path in sorted(paths) if path + b"/0" not in paths and not _is_in(path, lists)]
-    others = [path for path in others if len(path) + 2 <= MAX_KEY_BYTES]
-    former = {path for path, item in _read(client, others, b"/0") if _ITEM.match(item.key, len(path) + 1)}
-    stored = _read(client, sorted(former), b"/")
-    return sorted({item.key for path, item in stored if _ITEM.match(item.key, len(path) + 1)} - paths)
+    marked = {key[: found.start()] for key, _ in contents.items for found in _MARKED_NUMBER.finditer(key)}
+    plain = {
+        path for path, _ in _numbered(store, sorted(each for each in marked if not list_of(each, lists)))
+    }
+    if not plain:
+        return contents
+
+    def spelled(key: bytes) -> bytes:
+        return _MARKED_NUMBER.sub(lambda found: b"/" if key[: found.start()] in plain else found[0], key)
+
+    items = {spelled(key): value for key, value in contents.items}
+    if len(items) < len(contents.items):  # a dump may have both spellings
+        return contents
+    # Such a table may have another one inside.
+    return as_stored(store, contents._replace(items=[*items.items()], lists=[*map(spelled, contents.lists)]))
 
 
-def _is_in(path: bytes, lists: set[bytes]) -> bool:
-    while path and path not in lists:
-        path = path.rpartition(b"/")[0]
-    return bool(path)
-
-
-def _concerned(client: Client, keys: list[bytes], lists: Sequence[bytes]) -> Iterator[KeyValue]:
-    """Yields those of the keys that exist, and all that is stored of the lists."""
-    for _key, item in _read(client, keys):
-        yield item
-    for _path, item in _read(client, lists):
-        if item.value == b"[]":  # the list was empty
-            yield item
-    for path, item in _read(client, lists, b"/"):
-        if _ITEM.match(item.key, len(path) + 1):
-            yield item
-
-
-def _read(client: Client, paths: Sequence[bytes], below: bytes = b"") -> Iterator[tuple[bytes, KeyValue]]:
-    """Yields each path with its own key, or with each key that goes on with `below`. Reads many at once."""
-    from kvstore.client import Operation
-    from kvstore.client.ops.packing import in_groups
-
-    most = _READ_WIDTH * _READ_WIDTH
-    pending = [paths[start : start + most] for start in range(0, len(paths), most)]
-    while pending:
-        some = pending.pop()
-        if len(some) == 1:
-            yield from ((some[0], item) for item in _read_one(client, some[0], below))
-            continue
-        reads = [Operation.prefix(path + below) if below else Operation.get(path) for path in some]
-        try:
-            groups: list[Any] = client.txn().then(*in_groups(reads, _READ_WIDTH)).commit().results
-        except TooLarge:
-            pending += some[len(some) // 2 :], some[: len(some) // 2]
-            continue
-        for path, found in zip(some, (each for group in groups for each in group.results), strict=True):
-            if below and found.more:
-                pending.append([path])
-            elif found is not None:
-                yield from ((path, item) for item in (found.items if below else [found]))
-
-
-def _read_one(client: Client, path: bytes, below: bytes) -> Iterator[KeyValue]:
-    if below:
-        for page in client.pages(path + below):
-            yield from page.items
-    elif (item := client.get(path)) is not None:
-        yield item
+def items_of_former_lists(store: Paced, contents: Contents, root: bytes) -> list[bytes]:
+    """Returns the stored keys of each list in whose place the file has a single value or named keys."""
+    keys, lists = {key for key, _value in contents.items}, set(contents.lists)
+    paths = keys | _parents(keys, root)
+    numbered = {parent for parent, _, name in (path.rpartition(b"/") for path in paths) if name.isdigit()}
+    others = [
+        path for path in paths - numbered if len(path) + 2 <= MAX_KEY_BYTES and not list_of(path, lists)
+    ]
+    former = {path for path, _item in _numbered(store, sorted(others), b"/0")}
+    return sorted({item.key for _path, item in _numbered(store, sorted(former))})

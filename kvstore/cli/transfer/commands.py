@@ -20,7 +20,7 @@ from kvstore.cli.data.variables import chooses_code, variable_names
 from kvstore.cli.exit_codes import BadKey, KeyNotFound
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import DUMPS, dump_of
-from kvstore.cli.formats.tree import Item, normal_prefix, rebuild
+from kvstore.cli.formats.tree import Item, Tree, encode_value, normal_prefix, rebuild
 from kvstore.cli.moments import AT, MESSAGE, REV, explained, revision_of
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
@@ -46,6 +46,7 @@ _OF_FILES = (
     "in_flight",
     "keep_types",
     "if_absent",
+    "replace_lists",
     "dry_run",
     "message",
 )
@@ -108,6 +109,9 @@ def _document(ctx: click.Context, parameter: click.Parameter, value: str | None)
     is_flag=True,
     help="Make the keys below the prefix equal to FILE: also delete those that it lacks.",
 )
+@click.option(
+    "--replace-lists", is_flag=True, help="Below each list of FILE, delete all numbered keys that it lacks."
+)
 @click.option("--if-absent", is_flag=True, help="Store only the keys that do not exist, and name the others.")
 @click.option("--dry-run", is_flag=True, help="Show the difference that FILE would make, and change nothing.")
 @MESSAGE
@@ -150,6 +154,7 @@ def import_file(
     prefix: str,
     format_name: str | None,
     replace: bool,
+    replace_lists: bool,
     if_absent: bool,
     dry_run: bool,
     message: str,
@@ -177,8 +182,8 @@ def import_file(
 
     A key holds only text. The command names each value that will have another type in an export.
 
-    A list in FILE replaces the stored items of that list. Without --replace, other keys of the store stay as
-    they are. A key that has a lease is neither overwritten nor deleted.
+    A list in FILE shortens a stored list whose items were written together. Other keys stay. A value
+    replaces a temporary override, but keys of locks, recipes and leases of up to a minute stay as they are.
 
     A file that fits into one transaction is stored in one revision. A larger one takes several, which
     `assent undo` takes back together. After a failure, repeat the command.
@@ -198,7 +203,7 @@ def import_file(
     _refuse(ctx, "needs --from-etcd", "prepare")
     if file is None:
         raise click.UsageError("expected a FILE, or --from-etcd URL")
-    how = Storing(normal_prefix(prefix), replace, if_absent, message, yes)
+    how = Storing(normal_prefix(prefix), replace, if_absent, message, yes, replace_lists)
     _check_target(invocation, prefix, how)
     given = {name: value for name, value in of_format.items() if value}
     contents = contents_of(file, prefix, Reading(format_name, slashes, replace, keep_types, given))
@@ -208,6 +213,8 @@ def import_file(
 def _check_target(invocation: Invocation, prefix: str, how: Storing) -> None:
     if how.replace and how.if_absent:
         raise click.UsageError("use either --replace or --if-absent, not both")
+    if how.replace_lists and how.if_absent:
+        raise click.UsageError("use either --replace-lists or --if-absent, not both")
     if how.replace and not how.root:
         raise click.UsageError("--replace needs a --prefix: at the root it would delete all other keys")
     if not prefix.startswith("/"):
@@ -276,6 +283,11 @@ def export_prefix(
         progress.doing = f"writing {output.counted(len(items), 'key')}"
         data = _as_file(items, root, prefix, format_name)
         stored = [(item.key, item.value) for item in items]
+        if format_name == "env" and (renamed := _as_variables(stored, root + b"/")) != stored:
+            output.say(
+                "the keys have the names of `assent run`, so an import would not give back their levels"
+            )
+            stored = renamed
         for note in notes_on_export(data, format_name, prefix, stored):
             output.say(note)
         for item in items:
@@ -297,7 +309,7 @@ def _as_file(items: list[KeyValue], root: bytes, prefix: str, format_name: str) 
     tree = rebuild(pairs, prefix)
     data = registry.dump(tree, format_name)
     if format_name == "env" and isinstance(tree, dict):
-        _warn_of_names(list(tree))
+        _warn_of_readers(tree)
     if format_name == "ini" and has_several_lines(pairs):
         output.say("a value has several lines, so `assent import` needs --multiline for this file")
     return data
@@ -310,10 +322,12 @@ def _warn_of_keys_without_slash(client: Client, revision: int) -> None:
             output.say(f"left out {output.counted(count, 'key')} without a first slash")
 
 
-def _warn_of_names(names: list[str]) -> None:
-    from kvstore.cli.formats.flat import is_for_shells
+def _warn_of_readers(table: dict[str, Tree]) -> None:
+    from kvstore.cli.formats.flat import is_for_dotenv, is_for_shells
 
-    if odd := [name for name in names if not is_for_shells(name)]:
+    if odd := [name for name, value in table.items() if not is_for_dotenv(encode_value(value))]:
+        output.say(f"python-dotenv would change these values, which are for bash only: {', '.join(odd)}")
+    if odd := [name for name in table if not is_for_shells(name)]:
         output.say(f"a shell cannot read these names, which are for python-dotenv only: {', '.join(odd)}")
 
 

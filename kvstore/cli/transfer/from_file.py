@@ -15,7 +15,7 @@ import click
 
 from kvstore.cli import output
 from kvstore.cli.formats import registry
-from kvstore.cli.formats.dumps import count_flagged, items_of_dump, leased_keys
+from kvstore.cli.formats.dumps import count_flagged, items_of_dump, lacks_only_flags, leased_keys
 from kvstore.cli.formats.own import own_dump
 from kvstore.cli.formats.tree import WHOLE_FILE, Item, Tree, flatten, leaves, list_paths, normal_prefix
 from kvstore.cli.formats.types import notes_on_types
@@ -93,6 +93,8 @@ def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
         for key in leased_keys(tree):
             output.say(f"left out {os.fsdecode(key)}: it belonged to a lease")
         return Contents(items, skipped=_moved(leased_keys(tree), prefix))
+    if lacks_only_flags(tree):
+        output.say(f'{file} is stored as a list. If it is for Consul, give each row "flags": 0')
     if slashes is None and _may_be_paths(tree):
         example = next(iter(tree))
         raise click.UsageError(

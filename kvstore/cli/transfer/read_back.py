@@ -22,7 +22,7 @@ def notes_on_export(data: bytes, format_name: str, prefix: str, stored: list[Ite
         back, with_types = _read(data, "json" if format_name in DUMPS else format_name, prefix, stored)
     except TreeError as error:
         yield f"`assent import` would refuse this file: {error}"
-        back = with_types = {}
+        return
     for key, value in stored:
         if key not in back:
             yield f"{os.fsdecode(key)}: an import of this file would not give back a key of this name"

@@ -19,23 +19,32 @@ from kvstore.cli.asking import confirm_size
 from kvstore.cli.moments import name_way_back
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer.changes import EXISTS, Changes, Contents, Storing, changes_of, items_of_former_lists
+from kvstore.cli.transfer.changes import (
+    EXISTS,
+    Changes,
+    Contents,
+    Storing,
+    as_stored,
+    changes_of,
+    items_of_former_lists,
+)
+from kvstore.cli.transfer.paced import Paced
 from kvstore.errors import AssentError, PermissionDenied
 
 if TYPE_CHECKING:
     from kvstore.cli.transfer.writing import Writer
-    from kvstore.client import Client
 
 PROGRESS_SECONDS = 1.0
+_NAMED_KEYS = 10  # of those that stay, since a program may have any number of records
 
 
 def store(invocation: Invocation, contents: Contents, how: Storing) -> None:
     from kvstore.cli.transfer.writing import Writer
 
     with invocation.client() as client:
-        changes = _changes(client, contents, how)
-        _warn_of_former_lists(client, contents, how)
-        writer = Writer(client, changes, how)
+        paced = Paced(client, invocation.timeout_seconds)
+        changes = _compared(paced, contents, how)
+        writer = Writer(paced, changes, how)
         confirm_size(client, ((key, changes.before(key)) for key in writer.written_keys()), yes=how.yes)
         progress = Count(len(changes.puts))
         try:
@@ -47,45 +56,73 @@ def store(invocation: Invocation, contents: Contents, how: Storing) -> None:
     progress.say()
     left_out = changes.left_out | dict.fromkeys(writer.overtaken, EXISTS)
     _name(left_out)
+    _name_overrides(changes, "replaced")
     if len(writer.pieces.revisions) > 1 and not writer.pieces.are_marked:
         name_way_back(os.fsencode(how.root or "/"), writer.pieces.revisions[0] - 1)
-    of_lists = [] if how.replace else changes.deletes
-    for key in of_lists:
-        output.say(f"deleted {os.fsdecode(key)}: the list in the file lacks it")
+    deleted = [] if how.replace else sorted(changes.deletes)
+    for key in deleted:
+        reason = (
+            "the file fills this placeholder" if key in changes.filled else "the list in the file lacks it"
+        )
+        output.say(f"deleted {os.fsdecode(key)}: {reason}")
     if invocation.write_out == "json":
         named = {"left_out": [*map(output.json_bytes, sorted(left_out))]} if left_out or how.if_absent else {}
-        named |= {"deleted": [*map(output.json_bytes, of_lists)]} if of_lists else {}
+        named |= {"deleted": [*map(output.json_bytes, deleted)]} if deleted else {}
         output.write_json({"imported": writer.stored, "prefix": how.root or "/", **named})
     else:
         output.write_line(f"imported {writer.stored}".encode())
 
 
-def _changes(client: Client, contents: Contents, how: Storing, *, must_read: bool = False) -> Changes:
+def _compared(paced: Paced, contents: Contents, how: Storing, *, must_read: bool = False) -> Changes:
+    """Returns the changes, and warns of the numbered keys that stay."""
+    if contents.items or how.replace:
+        paced.reach(os.fsencode(how.root or "/"))
+    if not how.replace:
+        with suppress(PermissionDenied):
+            contents = as_stored(paced, contents)
+    changes = _changes(paced, contents, how, must_read=must_read)
+    for key in changes.staying[:_NAMED_KEYS]:
+        output.say(
+            f"{os.fsdecode(key)} stays, though the list in the file lacks it: --replace-lists deletes it"
+        )
+    if more := changes.staying[_NAMED_KEYS:]:
+        output.say(f"the same holds for {len(more)} more: --replace-lists --dry-run shows all")
+    _warn_of_former_lists(paced, contents, how)
+    return changes
+
+
+def _changes(paced: Paced, contents: Contents, how: Storing, *, must_read: bool) -> Changes:
     """A plain import needs only the right to write the keys of its file."""
     try:
         with Progress("comparing"):
-            return changes_of(client, contents, how)
+            return changes_of(paced, contents, how)
     except PermissionDenied:
-        if how.replace or how.if_absent or (must_read and not contents.lists):
+        if how.replace or ((how.if_absent or must_read) and not contents.lists):
             raise
     if contents.lists:
         output.say("you may not read all keys of the file's lists, so their other stored items stay")
-        return _changes(client, Contents(contents.items), how, must_read=must_read)
+        return _changes(paced, Contents(contents.items), how, must_read=must_read)
     output.say("you may not read all keys of the file, so the import cannot spare those that have a lease")
     return Changes(dict(contents.items), [], {}, {})
 
 
-def _warn_of_former_lists(client: Client, contents: Contents, how: Storing) -> None:
+def _warn_of_former_lists(paced: Paced, contents: Contents, how: Storing) -> None:
     if how.replace:
         return
     with suppress(PermissionDenied):  # a warning must not prevent the import
-        for key in items_of_former_lists(client, contents, os.fsencode(how.root)):
+        for key in items_of_former_lists(paced, contents, os.fsencode(how.root)):
             output.say(f"{os.fsdecode(key)} stays, though the file has no list there: --replace deletes it")
 
 
 def _name(left_out: Mapping[bytes, str]) -> None:
     for key in sorted(left_out):
         output.say(f"left out {os.fsdecode(key)}: {left_out[key]}")
+
+
+def _name_overrides(changes: Changes, verb: str) -> None:
+    for key, item in changes.present.items():
+        if item.lease and key in changes.puts:
+            output.say(f"{verb} the temporary value of {os.fsdecode(key)}: the file's value has no lease")
 
 
 @contextmanager
@@ -132,9 +169,9 @@ def show_difference(invocation: Invocation, contents: Contents, how: Storing) ->
     from kvstore.client import KeyChange, KeyValue
 
     with invocation.client() as client:
-        changes = _changes(client, contents, how, must_read=True)
-        _warn_of_former_lists(client, contents, how)
+        changes = _compared(Paced(client, invocation.timeout_seconds), contents, how, must_read=True)
     _name(changes.left_out)
+    _name_overrides(changes, "would replace")
     shown = [KeyChange(key, changes.present[key], None, "deleted", False) for key in changes.deletes]
     for key, value in changes.differing().items():
         before, after = changes.present.get(key), KeyValue(key, value, 0, 0, 0, 0)

@@ -7,10 +7,12 @@ operations than a single list may have.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from kvstore.cli.transfer.changes import Changes, Storing
-from kvstore.client import Client, Compare, Operation
+from kvstore.cli.transfer.paced import PIECE_BYTES, Paced
+from kvstore.client import Compare, Operation
 from kvstore.client.history.checks import growth, rights_steps, room_steps
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import put_call
@@ -35,9 +37,9 @@ _PIECE_KEYS: Final = IMPORT_KEYS
 class Writer:
     """The writes of one import, and how far they have come. Owned by the command."""
 
-    def __init__(self, client: Client, changes: Changes, how: Storing) -> None:
+    def __init__(self, store: Paced, changes: Changes, how: Storing) -> None:
         """Divides the changes into revisions. Several are checked against rights and quotas."""
-        self._client, self._changes, self._how = client, changes, how
+        self._store, self._changes, self._how = store, changes, how
         self.pieces = Pieces(how.message)
         self.batches = self._divided()
         self.stored = len(changes.puts) - sum(key in changes.puts for key in self.written_keys())
@@ -52,11 +54,14 @@ class Writer:
         """Calls `on_progress` after each revision, with the number of the file's keys that are stored."""
         for batch in self.batches:
             has_room = self._size_of(batch[0]) + MAX_MESSAGE_BYTES < MAX_PUT_BYTES
-            steps = self.pieces.write_steps(
-                self._call(batch), is_last=batch is self.batches[-1], has_room=has_room
+            steps = partial(
+                self.pieces.write_steps,
+                self._call(batch),
+                is_last=batch is self.batches[-1],
+                has_room=has_room,
             )
             self.is_waiting = True
-            result = self._client.lowlevel.run(steps)
+            result = self._store.run(steps, sum(map(self._size_of, batch)))
             overtaken = self._overtaken(batch, result) if self._how.if_absent else []
             deleted = sum(value is None for _key, value in batch)
             self.overtaken += overtaken
@@ -79,12 +84,12 @@ class Writer:
         if len(batches := self._batches(writes, most)) <= 1:
             return batches
         most = most if self._how.replace else min(most, _PIECE_KEYS)
-        self._client.lowlevel.run(rights_steps([key for key, _value in writes]))
+        self._store.run(partial(rights_steps, [key for key, _value in writes]))
         growths = {key: growth(key, changes.before(key), value) for key, value in writes}
 
         def within_quotas() -> list[list[Write]]:
-            batches = self._batches(writes, most)
-            self._client.lowlevel.run(room_steps([[growths[key] for key, _ in each] for each in batches]))
+            batches = self._batches(writes, most, PIECE_BYTES)
+            self._store.run(partial(room_steps, [[growths[key] for key, _ in each] for each in batches]))
             return batches
 
         try:
@@ -93,8 +98,8 @@ class Writer:
             writes.sort(key=lambda write: growths[write[0]])  # first those that make room
             return within_quotas()
 
-    def _batches(self, writes: Iterable[Write], most: int) -> list[list[Write]]:
-        return [*batches_of(writes, self._size_of, most_writes=most, most_bytes=_MAX_BYTES)]
+    def _batches(self, writes: Iterable[Write], most: int, most_bytes: int = _MAX_BYTES) -> list[list[Write]]:
+        return [*batches_of(writes, self._size_of, most_writes=most, most_bytes=most_bytes)]
 
     def _size_of(self, write: Write) -> int:
         key, value = write

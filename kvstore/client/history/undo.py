@@ -16,6 +16,7 @@ from typing import Final
 
 from kvstore.client.history import job_keys
 from kvstore.client.history.checks import Growth, growth, rights_steps, room_steps
+from kvstore.client.history.list_items import mixing_steps
 from kvstore.client.history.log import last_changes_steps, revision_rows_steps
 from kvstore.client.history.past import differences, is_same, records_steps, revision_steps
 from kvstore.client.history.spans import Keys, When
@@ -26,6 +27,7 @@ from kvstore.client.history_results import (
     FORGOTTEN,
     JOB,
     LEASED,
+    MIXES,
     PURGED,
     TOO_LARGE,
     Applied,
@@ -89,6 +91,10 @@ def undo_plan_steps(revision: int, *, force: bool, jobs: bool = False) -> Steps[
             wanted.append(change)
         else:
             skipped.append(Skipped(key, CHANGED_SINCE))
+    if not force:
+        mixing = yield from mixing_steps(wanted, undone, sorted(pieces), pieces[revision].stamp)
+        wanted = [change for change in wanted if change.key not in mixing]
+        skipped += [Skipped(key, MIXES) for key in mixing]
     return _plan(wanted, skipped, last, of_jobs)._replace(
         revision=revision,
         stamp=pieces[revision].stamp,

@@ -226,7 +226,7 @@ class FakeClient:
     def txn(self) -> FakeTransaction:
         return FakeTransaction(self)
 
-    def _run(self, steps: Any) -> Any:
+    def _run(self, steps: Any, timeout_seconds: float = 0) -> Any:
         """Runs steps that make one transaction."""
         [tree] = next(steps).decode.args
         try:
@@ -329,7 +329,7 @@ class FakeTransaction:
         self._items += [each.item for each in operations]
         return self
 
-    def commit(self, *, message: str = "") -> TxnResult:
+    def commit(self, *, message: str = "", timeout_seconds: float = 0) -> TxnResult:
         return TxnResult(0, True, [*map(self._apply, self._items)])
 
     def _apply(self, item: Any) -> Any:

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from kvstore.cli.formats.flat import is_for_dotenv
 from kvstore.cli.formats.registry import FORMATS, dump, format_of, parse
 from kvstore.cli.formats.tree import OWN_VALUE, Tree, flatten
 from kvstore.errors import TreeError
@@ -243,6 +244,8 @@ def test_any_tree_survives_yaml(tree: Tree) -> None:
 @example({"a": '"x"', "b=c": "\u201cx\u201d"}, "properties")
 @example({"<a>": "b"}, "properties")
 def test_names_and_values_survive_a_flat_file_or_are_refused(tree: Any, format_name: str) -> None:
+    if format_name == "env":  # test_other_readers.py has the values for bash alone
+        tree = {name: value for name, value in tree.items() if is_for_dotenv(str(value))}
     _survives_or_is_refused(tree, format_name)
 
 
@@ -281,7 +284,7 @@ def test_any_text_is_read_or_refused(format_name: str, text: str) -> None:
         ({"a": [1]}, "ini", "a: ini has no lists"),
         ({"a b": "1"}, "env", "a b: is not the name of an environment variable"),
         ("text", "properties", "a single value is no properties file"),
-        ({"a": "1", "b": "$x'"}, "env", "b: cannot be written as env and read back"),
+        ({"a": "1", "b": "x\0"}, "env", "b: cannot be written as env and read back"),
         ({"a": {"b": "1", "c": "l1\n l2"}}, "ini", "a/c: cannot be written as ini and read back"),
     ],
 )

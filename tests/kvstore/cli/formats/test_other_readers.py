@@ -1,4 +1,4 @@
-"""An export is read back equal by bash and python-dotenv, or refused by name. No error shows a value."""
+"""An export is read back equal by bash, and by python-dotenv unless it warns. No error shows a value."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli.formats.dumps import count_flagged, items_of_dump
-from kvstore.cli.formats.flat import is_for_shells
+from kvstore.cli.formats.flat import is_for_dotenv, is_for_shells
 from kvstore.cli.formats.registry import dump, parse
 from kvstore.cli.formats.tree import encode_value
 from kvstore.cli.options import read_at_most
@@ -52,7 +52,9 @@ def check_readers(table, folder):
     shown = "".join(f'; printf "%s\\0" "${name}"' for name in written)
     done = run_bash(f". ./a.env{shown}", folder)
     assert dict(zip(written, done.stdout.decode().split("\0"))) == written and not done.stderr
-    assert dotenv_values(folder / "a.env") == written and os.listdir(folder) == ["a.env"]
+    read = dotenv_values(folder / "a.env")
+    assert read.keys() == written.keys() and os.listdir(folder) == ["a.env"]
+    assert all(read[name] == value for name, value in written.items() if is_for_dotenv(value))
     return written
 
 
@@ -69,6 +71,12 @@ def test_bash_and_dotenv_read_any_value_that_is_written(tmp_path_factory, values
 def test_everyday_values_are_written(tmp_path):
     table = {"A": "it's", "B": "pa$$word", "C": "C:\\new", "D": "two\nlines", "E": '{"a": "b"}', "F": ""}
     assert len(check_readers(table, tmp_path)) == len(table)
+
+
+def test_values_for_bash_alone_are_written_and_spoil_no_other(tmp_path):
+    values = ["${LOG}/a", "it's 5$", "it's $(>ran) `>ran`", "C:\\a b\\", "x\nEVIL=1\n", "a\r\nB=1", "'\n~\\"]
+    table = {f"V{number}": value for number, value in enumerate(values)}
+    assert check_readers(table, tmp_path) == table
 
 
 def test_no_name_that_bash_knows_changes_its_value_or_runs_it(tmp_path):

@@ -207,6 +207,7 @@ def test_values_of_several_lines_are_read_as_python_reads_them(store: Store) -> 
         ("env", "PATH", "/bin", "sets PATH, which decides what code"),
         ("env", "app.name", "x", "python-dotenv only: app.name"),
         ("env", "UID", "1000", "python-dotenv only: UID"),
+        ("env", "LOG", "${DIR}/a", "for bash only: LOG"),
         ("ini", "a", "two\nlines", "needs --multiline"),
     ],
 )

@@ -12,10 +12,11 @@ import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli
-from kvstore.cli.transfer import storing, writing
-from kvstore.client import Client
-from kvstore.errors import PermissionDenied
+from kvstore.cli.transfer import paced, storing, writing
+from kvstore.client import Client, Operation
+from kvstore.errors import PermissionDenied, Throttled
 from tests.harness.draws import draws
+from tests.harness.process_cluster import ProcessCluster
 from tests.kvstore.client.fake_server import FakeCluster
 
 
@@ -41,6 +42,20 @@ def store():
     with FakeCluster(1) as nodes, Client(nodes.endpoints, timeout_seconds=30) as client:
         nodes.tell_time(1_900_000_000)
         yield Store(nodes, client)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory, processes):
+    with ProcessCluster(tmp_path_factory.mktemp("cluster"), size=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def real(node):
+    """Only a real node records which command has written."""
+    with Client(node.endpoints, timeout_seconds=30) as client:
+        client.delete_tree("/p")
+        yield Store(node, client)
 
 
 @pytest.fixture
@@ -72,18 +87,33 @@ def model(before, tree, mode):
     after, named = dict(before), set()
     for key in before.keys() | wanted.keys():
         value, lease = before.get(key, (None, 0))
-        is_listed = any(re.match(rf"{path}/\d+(/|$)", key) or (key, value) == (path, "[]") for path in lists)
-        is_doomed = {"--replace": key.startswith("/p/"), "--if-absent": False, "": is_listed}[mode]
+        is_listed = any(re.match(rf"{path}/\d+(/|$)", key) for path in lists)
+        is_listed |= value == "[]" and any(each.startswith(key + "/") for each in wanted)
+        is_doomed = {"--replace": key.startswith("/p/"), "--if-absent": False, "--replace-lists": is_listed}[
+            mode
+        ]
         if key not in wanted and not is_doomed:
             continue
-        if lease or (mode == "--if-absent" and key in before):
+        if mode == "--if-absent" and (key in before or would_mix(key, lists, before, wanted)):
             named.add(key)
         elif key in wanted:
             after[key] = wanted[key], 0
+        elif lease:
+            named.add(key)
         else:
             del after[key]
-            named |= set() if mode else {key}
+            named |= set() if mode == "--replace" else {key}
     return after, named
+
+
+def would_mix(key, lists, before, wanted):
+    outermost = [path for path in lists if key.startswith(path + "/")][:1]
+    for item in (f"{path}/{number}/" for path in outermost for number in range(3)):
+        new = {each for each in wanted if (each + "/").startswith(item)}
+        old = {each for each in before if (each + "/").startswith(item) and not before[each][1]}
+        if old and new - before.keys() and {before[each][0] == wanted[each] for each in old & new} != {True}:
+            return True
+    return False
 
 
 def named_in(result):
@@ -99,7 +129,7 @@ def test_drawn_imports_agree_with_the_model(store, tiny, monkeypatch, seed):
     chance, lease = random.Random(seed), store.client.grant_lease(3600).id
     store.client.put("/p2/0", "beside")
     for _ in range(12):
-        tree, mode = draw_tree(chance), chance.choice(["", "", "--replace", "--if-absent"])
+        tree, mode = draw_tree(chance), chance.choice(["--replace-lists", "--replace", "--if-absent"])
         path = chance.choice([path for path, _node in nodes_of(tree)][1:])
         other = path + chance.choice(["", "/0", "/7", "/7/a", "/note", "/1st"])
         store.client.put(other, "other", lease=chance.choice([0, lease]))
@@ -204,6 +234,9 @@ def test_an_export_names_exactly_the_keys_that_an_import_does_not_give_back(stor
     read_as = "json" if format_name in ("consul", "etcd") else format_name
     assert not store.run("import", "-", "--format", read_as, "--prefix", "/p", data=exported.stdout).exit_code
     lost = {key for key, _value in before.items() - store.state().items()}
+    if format_name == "env" and "q" not in odd:
+        assert lost and exported.stderr.count("an import") == 1, "one line tells of all renamed keys"
+        return
     assert set(re.findall(r"^(\S+): an import of this file", exported.stderr, re.MULTILINE)) == lost
 
 
@@ -221,3 +254,160 @@ def test_one_undo_takes_all_pieces_of_an_import_back(store, tiny, monkeypatch, w
     assert store.revision() > revision + 1
     undone = store.run("undo", str(revision + 1), "--yes")
     assert (undone.exit_code, store.state()) == (0, before), undone.output
+
+
+# ---- lists, and records with numbers
+
+BOB, GUEST, ADMIN = {"name": "bob"}, {"name": "guest"}, {"admin": True}
+
+
+def exported(store):
+    return json.loads(store.run("export", "/p").stdout)
+
+
+@pytest.mark.parametrize(
+    "versions",
+    [
+        [[*"abc"], ["a"], [*"ab"], []],
+        [["a"], []],
+        [[BOB | ADMIN, GUEST], [GUEST], [{"id": 1}]],
+        [[*"abcdefghijklm"], ["b"]],
+        [None, ["a"]],
+        [{}, BOB],
+    ],
+)
+def test_a_list_or_placeholder_follows_its_file(real, tiny, versions):
+    for version in versions:
+        real.take({"l": version})
+        assert exported(real) == {"l": version}
+
+
+def test_a_list_is_shortened_after_an_interruption(store, tiny, monkeypatch):
+    store.take({"l": [*"abcdefghijklm"]})
+    with monkeypatch.context() as patch:
+        patch.setattr(storing.Count, "reach", interrupt)
+        store.take({"l": ["a"]})
+    store.take({"l": ["a"]})
+    assert exported(store) == {"l": ["a"]}
+
+
+@pytest.mark.parametrize("transactions", [[[0]], [[0], [1], [2]], [[1, 2]], [[0, 1, 7]]])
+def test_records_stay_until_lists_are_replaced(store, transactions):
+    store.take({"a": 1, "l": []})
+    for numbers in transactions:
+        store.client.txn().then(
+            *[Operation.put(f"/p/l/{at}/{name}", "v") for at in numbers for name in "xy"]
+        ).commit()
+    before = store.state()
+    for _ in range(2):
+        done = store.take({"a": 1, "l": []})
+        assert (done.exit_code, store.state()) == (0, before) and "--replace-lists" in done.stderr
+    store.take({"a": 1, "l": []}, "--replace-lists")
+    assert exported(store) == {"a": 1, "l": []}
+
+
+def test_only_a_changed_item_is_refused_a_foreign_field(store):
+    store.take({"l": [BOB]})
+    store.client.put("/p/l/0/admin", "true")
+    assert store.take({"l": [BOB | {"id": 1}]}).exit_code == 0
+    refused = store.take({"a": 1, "l": [GUEST]})
+    assert refused.exit_code == 9 and exported(store) == {"l": [BOB | ADMIN | {"id": 1}]}
+
+
+@pytest.mark.parametrize(("first", "result"), [(GUEST, [BOB]), (BOB, [BOB | ADMIN, GUEST])])
+def test_absent_fields_join_only_their_own_item(store, first, result):
+    store.take({"l": [BOB]})
+    store.take({"l": [first | ADMIN, GUEST]}, "--if-absent")
+    assert exported(store) == {"l": result}
+
+
+@pytest.mark.parametrize("words", [(), ("--replace",)])
+@pytest.mark.parametrize(
+    ("first", "mistake", "later", "result"),
+    [
+        ([GUEST, BOB], [BOB], [BOB | ADMIN], None),
+        ([GUEST], [BOB], [BOB | ADMIN], None),
+        ([BOB | ADMIN], [BOB], [GUEST], None),
+        ([BOB, GUEST], [BOB], [BOB | ADMIN], [BOB | ADMIN, GUEST]),
+        ([GUEST, BOB], [BOB], [BOB], [GUEST, BOB]),
+    ],
+)
+def test_an_undo_skips_a_list_only_if_items_would_mix(real, words, first, mistake, later, result):
+    real.take({"l": first})
+    real.take({"l": mistake}, *words)
+    revision = real.revision()
+    real.take({"l": later}, *words)
+    done = real.run("undo", str(revision), "--yes", "--strict")
+    assert (done.exit_code, exported(real)["l"]) == ((0, result) if result else (10, later))
+    assert ("would mix" in done.stdout) == (not result)
+
+
+def test_a_field_of_a_record_is_undone_beside_a_newer_one(store):
+    store.client.put("/p/0/state", "up")
+    revision = store.client.put("/p/0/state", "down").revision
+    store.client.put("/p/0/load", "5")
+    store.run("undo", str(revision), "--yes")
+    assert exported(store) == [{"state": "up", "load": 5}]
+
+
+def test_a_table_changes_single_items(store):
+    store.take({"l": [[*"ab"], "c"]})
+    assert store.take({"l": {"0": {"0": "x"}}}).stderr == ""
+    assert exported(store) == {"l": [[*"xb"], "c"]}
+
+
+# ---- leases, limits and hints
+
+
+@pytest.mark.parametrize(
+    ("name", "seconds", "value", "is_stored"),
+    [
+        ("level", 61, "new", True),
+        ("level", 60, "new", False),
+        ("level", 600, "old", False),
+        ("{:x}", 600, "new", False),
+        ("10.0.0.7:80", 600, "new", False),
+    ],
+)
+def test_only_an_override_loses_its_lease(store, name, seconds, value, is_stored):
+    lease = store.client.grant_lease(seconds).id
+    name = name.format(lease)
+    store.client.put(f"/p/{name}", "old", lease=lease)
+    assert f"/p/{name}" in store.take({name: value}).stderr
+    assert store.state() == {f"/p/{name}": (value, 0) if is_stored else ("old", lease)}
+
+
+def test_the_override_of_another_user_is_replaced_and_its_lock_is_not(store, monkeypatch):
+    def refuse(*_, **__):
+        raise PermissionDenied("it is not web's lease")
+
+    lease = store.client.grant_lease(600).id
+    for name in ("level", lease):
+        store.client.put(f"/p/{name}", "old", lease=lease)
+    monkeypatch.setattr(Client, "lease_info", refuse)
+    store.take({"level": "new", lease: "new"})
+    assert store.state() == {"/p/level": ("new", 0), f"/p/{lease}": ("old", lease)}
+
+
+def test_a_large_request_gets_more_time_and_outlasts_a_limit():
+    asked = []
+
+    def request(timeout_seconds):
+        asked.append(timeout_seconds)
+        if len(asked) == 1:
+            raise Throttled("too many bytes")
+
+    paced.Paced(None, 5).ask(request, 128 << 10)
+    assert asked == [15, 15]
+
+
+@pytest.mark.parametrize(("value", "warns"), [("MQ==", True), ("a text", False)])
+def test_rows_for_consul_without_flags_get_a_hint(store, value, warns):
+    assert ("Consul" in store.take([{"key": "a", "value": value}]).stderr) == warns
+
+
+@pytest.mark.parametrize("path", ["/p", "/p/*"])
+def test_a_revert_warns_of_a_path_without_keys(store, path):
+    store.take({"a": 1})
+    done = store.run("revert", path, "--to", str(store.revision()))
+    assert done.exit_code == 0 and ("has no keys" in done.stderr) == (path != "/p")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from kvstore.cli.transfer.changes import Contents, Storing, changes_of
+from kvstore.cli.transfer.paced import Paced
 from kvstore.cli.transfer.writing import Writer
 from kvstore.client import Client, QuotaExceeded
 from kvstore.protocol import MAX_PUT_BYTES
@@ -26,7 +27,8 @@ def replace(client: Client, path: str, wanted: dict[bytes, bytes]) -> int:
     """Returns how many revisions it took."""
     before = client.put("/marker", "1").revision
     how = Storing(path, replace=True)
-    writer = Writer(client, changes_of(client, Contents([*wanted.items()]), how), how)
+    store = Paced(client, 30)
+    writer = Writer(store, changes_of(store, Contents([*wanted.items()]), how), how)
     writer.write(lambda stored: None)
     assert {item.key: item.value for item in client.walk(path)} == wanted
     assert writer.stored == len(wanted)
@@ -45,7 +47,9 @@ def test_what_the_file_lacks_goes_and_what_is_equal_stays(client: Client) -> Non
     assert client.get("/beside") is not None
 
 
-@pytest.mark.parametrize(("count", "size_bytes", "revisions"), [(8104, 1, 1), (8105, 1, 2), (3, 700_000, 2)])
+@pytest.mark.parametrize(
+    ("count", "size_bytes", "revisions"), [(8104, 1, 1), (8105, 1, 2), (2, 700_000, 1), (3, 700_000, 3)]
+)
 def test_one_revision_has_as_much_as_the_protocol_allows(
     client: Client, count: int, size_bytes: int, revisions: int
 ) -> None:
