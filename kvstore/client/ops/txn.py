@@ -6,7 +6,7 @@ committed several times. `Answer` is the result for the blocking client, and a f
 
 from __future__ import annotations
 
-import warnings
+import weakref
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -277,15 +277,46 @@ class Tree(NamedTuple):
 EMPTY: Final = Tree()
 
 
+class _Part:
+    """What one call has added to a Txn. It lives as long as that Txn, or one that extends it."""
+
+    __slots__ = ("base", "dropped", "is_committed", "method", "missed", "txn")
+
+    def __init__(self, txn: object) -> None:
+        self.txn = weakref.ref(txn)
+        self.method = ""
+        self.is_committed = False
+        self.dropped: frozenset[str] = frozenset()  # the methods of extensions that nobody has committed
+        self.missed = self.dropped  # those of the base, when this part was added
+        self.base: _Part | None = None
+
+    def __del__(self) -> None:
+        base = getattr(self, "base", None)  # an interrupt may have ended __init__()
+        if base and self.method and not self.is_committed:
+            base.dropped |= {self.method}
+
+    def commit(self) -> frozenset[str]:
+        """Returns the methods whose results the transaction lacks."""
+        part, lacking, added = self, self.dropped, set()
+        while part.base and not part.base.is_committed:
+            part.is_committed = True
+            added.add(part.method)
+            # A base that is still kept may be a template, whose extensions of one kind are alternatives.
+            lacking |= part.missed - added if part.base.txn() else part.missed
+            part = part.base
+        part.is_committed = True
+        return lacking
+
+
 class Txn(Generic[Answer]):
     """A transaction of one client: `client.txn().when(…).then(…).otherwise(…).commit()`.
 
     Each method except commit() returns a new Txn, and leaves this one as it is. If a method is called several
-    times, its arguments add up. A returned Txn that is neither extended nor committed gives a RuntimeWarning
-    when it is dropped.
+    times, its arguments add up. commit() gives a RuntimeWarning if a part was built for the transaction, and
+    then dropped.
     """
 
-    __slots__ = ("_ask", "_unused", "_write", "tree")
+    __slots__ = ("__weakref__", "_ask", "_part", "_write", "tree")
 
     def __init__(
         self,
@@ -293,25 +324,16 @@ class Txn(Generic[Answer]):
         tree: Tree = EMPTY,
         write: Callable[[Call, str, Seconds | None], Answer] | None = None,
     ) -> None:
-        self._unused = ""  # the method that returned this Txn, until it is extended or committed
+        self._part = _Part(self)
         self._ask = ask
         self._write = write  # as `ask`, with a message
         self.tree = tree
 
-    def __del__(self) -> None:
-        if method := getattr(self, "_unused", ""):  # an interrupt may have ended __init__()
-            warnings.warn(
-                f"the transaction that {method}() returned was never committed. {method}() changes nothing "
-                f"in place: write `txn = txn.{method}(...)`, and call commit() on the last result",
-                RuntimeWarning,
-                stacklevel=2,
-            )
-
     def _extended(self, method: str, given: tuple[object, ...], kind: type, tree: Tree) -> Txn[Answer]:
-        self._unused = ""
         _check_kind(f"{method}()", given, kind)
         extended = Txn(self._ask, tree, self._write)
-        extended._unused = method
+        part = extended._part
+        part.base, part.method, part.missed = self._part, method if given else "", self._part.dropped
         return extended
 
     def when(self, *compares: Compare) -> Txn[Answer]:
@@ -340,7 +362,13 @@ class Txn(Generic[Answer]):
         If an operation fails, its error is raised, and nothing was changed. Without any writes, the
         transaction is a read, and may have "local" consistency, as in Client.get().
         """
-        self._unused = ""
+        for method in sorted(self._part.commit()):
+            warn(
+                f"this transaction is committed without what a call of {method}() has built for it. "
+                f"{method}() changes nothing in place: write `txn = txn.{method}(...)`",
+                RuntimeWarning,
+                stacklevel=2,
+            )
         call = transaction_call(self.tree, consistency)
         if message and call.kind == protocol.WRITE:
             if self._write is None:

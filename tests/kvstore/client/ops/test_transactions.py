@@ -277,11 +277,27 @@ def test_a_long_list_is_checked_as_its_records_are(wrong) -> None:
 
 
 @pytest.mark.parametrize("method", ["when", "then", "otherwise"])
-def test_a_part_that_is_built_and_dropped_warns_at_its_line(cluster: FakeCluster, method: str) -> None:
+def test_a_part_that_is_built_and_dropped_warns_at_the_commit(cluster: FakeCluster, method: str) -> None:
     part = Compare.is_absent("/a") if method == "when" else Operation.put("/a", "1")
     with Client(cluster.endpoints) as client:
         txn = client.txn().then(Operation.put("/b", "1"))
+        getattr(txn, method)(part)
         with pytest.warns(RuntimeWarning, match=rf"txn = txn\.{method}") as warned:
-            getattr(txn, method)(part)
+            assert txn.commit().succeeded and client.get("/a") is None
         assert [each.filename for each in warned] == [__file__]
-        assert txn.commit().succeeded and client.get("/a") is None
+
+        txn = client.txn()
+        getattr(txn, method)(part).then(Operation.get("/c"))
+        txn = txn.then(Operation.put("/b", "1"))
+        with pytest.warns(RuntimeWarning, match=rf"txn = txn\.{method}"):
+            txn.commit()
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_transaction_that_is_given_up_or_serves_as_a_template_does_not_warn(cluster: FakeCluster) -> None:
+    with Client(cluster.endpoints) as client:
+        client.txn().when(Compare.exists("/a"))
+        template = client.txn().when(Compare.is_absent("/frozen"))
+        for is_wanted in (False, False, True, False, True):
+            txn = template.then(Operation.put("/a", "1"))
+            assert not is_wanted or txn.commit()
