@@ -10,11 +10,6 @@ from kvstore.protocol_codes import ADMINISTERS, NO_KEYS, WRITES
 from kvstore.state_machine.rights import KeySet, spans_of
 
 
-def is_given(right: Right, user: User) -> bool:
-    """Tells whether the user itself has this right, for exactly these keys."""
-    return any(each[1:] == right[1:] and each.allows & _meant(right) for each in user.rights)
-
-
 def without(user: User, rights: Sequence[Right], others: Sequence[str]) -> User:
     """Returns the user as it is once these rights, and those of the others, are revoked."""
     own = user.rights

@@ -257,14 +257,17 @@ def grant(ctx: click.Context, /, name: str, others: tuple[str, ...], **rights: A
 @click.argument("name")
 @_takes_rights
 @click.option("--keep-read", is_flag=True, help="Of --write and --write-prefix, take away only the writing.")
+@click.option("--strict", is_flag=True, help="Fail if the user keeps some of this access by another right.")
 @click.pass_context
-def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], keep_read: bool, **rights: Any) -> None:
+def revoke(
+    ctx: click.Context, /, name: str, others: tuple[str, ...], keep_read: bool, strict: bool, **rights: Any
+) -> None:
     """Take rights away from a user, named as they were given.
 
-    --write takes away the reading, too, unless you add --keep-read. If the user has a named right only
-    through another one, the command fails, and changes nothing.
+    --write takes away the reading, too, unless you add --keep-read. If the user keeps some of the access
+    through another right, the command warns. With --strict, it then ends with 10, after it has revoked.
     """
-    from kvstore.cli.admin.kept_rights import is_given, sources_of, with_included, without
+    from kvstore.cli.admin.kept_rights import sources_of, with_included, without
     from kvstore.client.ops.users import rights_of
     from kvstore.protocol.rights_in_words import right_text
 
@@ -278,22 +281,22 @@ def revoke(ctx: click.Context, /, name: str, others: tuple[str, ...], keep_read:
         users = {one.name: one for one in client.users.list().users}
         one = users.get(name) or client.users.show(name)
         left = with_included(without(one, taken, others), users)
-        kept = {right: sources for right in taken if (sources := sources_of(right, left))}
-        missed = [
-            f"`{right_text(right)}`: it has {kept[right]}" for right in kept if not is_given(right, one)
+        kept = [
+            f"beside `{right_text(right)}`, {name} has {sources}, and keeps that"
+            for right in taken
+            if (sources := sources_of(right, left))
         ]
-        missed += [
-            f"the rights of {each.name}: it has them through another user"
+        kept += [
+            f"{name} keeps the rights of {each.name} through another user"
             for each in left[1:]
-            if each.name in others and each.name not in one.includes
+            if each.name in others
         ]
-        if missed:
-            output.say(f"assent: nothing was changed, because {name} was not given {missed[0]}. Revoke that")
-            ctx.exit(exit_codes.REFUSED)
         _take(client, name, taken, others, users)
-        for right, sources in kept.items():
-            output.say(f"assent: beside `{right_text(right)}`, {name} has {sources}, and keeps that")
+        for warning in kept:
+            output.say(f"assent: {warning}")
         _show(ctx.obj, client.users.show(name))
+    if strict and kept:
+        ctx.exit(exit_codes.REFUSED)
 
 
 def _take(
@@ -545,15 +548,21 @@ def _grant_command(name: str, given: Rights, others: tuple[str, ...]) -> str:
 def _add_or_finish(
     client: Client, name: str, label: str, given: Rights, others: tuple[str, ...], key: _UserKey | None
 ) -> None:
-    """Adds a user, or finishes an earlier call. An existing user is accepted only if it has no right or key
-    beyond those that this call gives it. It gains a right only if the same command has created it."""
+    """Adds a user, or finishes an earlier call. The key file proves that an existing user is the one meant.
+
+    Without that proof, the user must have no right or key beyond those that this call gives it, and gains a
+    right only if the same command has created it.
+    """
     from kvstore.client.ops.users import rights_of
 
     command = _grant_command(name, given, others)
     begun = None if key is None else Path(f"{key.path}.begun")
     proof = b"" if key is None else os.fsencode(f"{command}\n{key.keys.cluster_keys!r}\n")
     known = _find(client, name) or _create(client, name, begun, proof)
-    if known is not None:
+    if known and key and any(each.public_key == key.keys.pair.public for each in known.keys):
+        if not _is_part_of(known, label, given, others, key):
+            output.say(f"assent: {name} also has rights or keys that are not named here, and keeps them")
+    elif known is not None:
         is_begun = begun is not None and begun.is_file() and begun.read_bytes() == proof
         gains = set(others) - set(known.includes) or not _covers(known.rights, rights_of(given))
         if not _is_part_of(known, label, given, others, key) or (gains and not is_begun):

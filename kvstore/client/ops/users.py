@@ -80,7 +80,8 @@ def rights_of(given: Rights) -> list[Right]:
     if unknown := given.keys() - Rights.__annotations__.keys():
         raise TypeError(f"{min(unknown)!r} is no right: expected {', '.join(Rights.__annotations__)}")
     for flag, value in given.items():
-        if flag in ("operate", "admin") and isinstance(value, str | bytes):  # "false" would be true
+        is_text = flag in ("operate", "admin") and isinstance(value, str | bytes)
+        if is_text and str(value).lower() not in ("", "1", "on", "true", "y", "yes"):  # "false" would be true
             raise TypeError(wrong(flag, value, "True or False"))
     found: list[Right] = []
     for allows, paths, prefixes in (

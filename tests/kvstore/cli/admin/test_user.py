@@ -269,14 +269,24 @@ def test_an_empty_path_or_a_mistyped_user_grants_nothing(cluster: Cluster) -> No
         ("--rights-of somebody", "--read /shared"),
     ],
 )
-def test_a_revoke_that_would_leave_the_right_changes_nothing(
+def test_a_revoke_that_leaves_access_warns_and_fails_only_if_strict(
     cluster: Cluster, given: str, taken: str
 ) -> None:
     run(cluster, "grant", "somebody", "--read", "/shared")
     run(cluster, "add", "web", "--read", "/other", *given.split())
-    before = rights(cluster, "web")
-    told = run(cluster, "revoke", "web", "--read", "/other", *taken.split(), expect=exit_codes.REFUSED)
-    assert "nothing was changed" in told.stderr and rights(cluster, "web") == before
+    left = [right for right in rights(cluster, "web") if right != "read /other"]
+    for more, code in (["--strict"], exit_codes.REFUSED), ([], 0):
+        told = run(cluster, "revoke", "web", "--read", "/other", *taken.split(), *more, expect=code)
+        assert "and keeps that" in told.stderr and rights(cluster, "web") == left
+    run(cluster, "revoke", "web", *given.split(), "--strict")
+
+
+def test_the_key_file_proves_which_user_is_meant(cluster: Cluster) -> None:
+    run(cluster, "add", "web", "--write", "/app")
+    assert not run(cluster, "add", "web", "--write", "/app", "--read", "/shared").stderr
+    assert "and keeps them" in run(cluster, "add", "web", "--write", "/app").stderr
+    assert rights(cluster, "web") == ["write /app", "read /shared"]
+    run(cluster, "add", "web", "--admin", "--file", "other.key", expect=exit_codes.REFUSED)
 
 
 def test_a_right_that_another_one_covers_goes_with_a_warning(cluster: Cluster) -> None:
@@ -298,7 +308,7 @@ def test_a_password_is_shown_to_exist(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("more", [("--write", "/b"), ("--rights-of", "somebody")])
-@pytest.mark.parametrize("use", ["password web", "grant somebody --rights-of web", "add web --read /a"])
+@pytest.mark.parametrize("use", ["password web", "grant somebody --rights-of web"])
 def test_a_user_that_is_in_use_gains_no_right_by_being_added(
     cluster: Cluster, use: str, more: tuple[str, str]
 ) -> None:
@@ -389,3 +399,5 @@ def test_the_client_takes_no_empty_path_and_no_text_for_a_flag(cluster: Cluster)
     with pytest.raises(TypeError, match="admin"):
         cluster.users.add("z", admin="false")  # type: ignore[arg-type]
     assert cluster.log.machine.users.named("z") == []
+    cluster.users.add("z", operate="yes")  # type: ignore[arg-type]
+    assert rights(cluster, "z") == ["operate"]
