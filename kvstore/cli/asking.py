@@ -1,9 +1,12 @@
-"""The question before a command changes or discards much. Only a person at a terminal is asked."""
+"""The question or countdown before a command changes or discards much. Both need a terminal."""
 
 from __future__ import annotations
 
+import os
 import sys
+import time
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -14,6 +17,8 @@ if TYPE_CHECKING:
     from kvstore.client import Client
 
 YES = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+COUNTDOWN_SECONDS = 5
+_LOOKS_A_SECOND = 10
 
 
 def has_terminal() -> bool:
@@ -28,6 +33,41 @@ def agrees(question: str) -> bool:
     return False
 
 
+def count_down() -> None:
+    """Gives a person the time to end the command. Silence is consent: `ssh -t` gives scripts a terminal."""
+    if not has_terminal():
+        return
+    output.flush()
+    click.echo("Go on? To stop, type n and Enter, or Ctrl-C. Going on in ", nl=False, err=True)
+    for looks in range(COUNTDOWN_SECONDS * _LOOKS_A_SECOND, 0, -1):
+        if not looks % _LOOKS_A_SECOND:
+            click.echo(f"{looks // _LOOKS_A_SECOND} ", nl=False, err=True)
+        time.sleep(1 / _LOOKS_A_SECOND)
+        answer = _typed_answer()
+        if answer in (b"y", b"yes"):
+            return
+        if answer in (b"", b"n", b"no"):
+            output.say("nothing was changed")
+            raise click.exceptions.Exit(exit_codes.GENERAL)
+    click.echo(err=True)
+
+
+def _typed_answer() -> bytes | None:
+    """Never waits. Leaves longer input alone, which may be the next lines of a script."""
+    with suppress(ImportError, OSError):  # Windows has only Ctrl-C
+        import fcntl
+        import termios
+
+        terminal = sys.stdin.fileno()
+        with suppress(OSError):
+            if os.tcgetpgrp(terminal) != os.getpgrp():  # a read would stop a job in the background
+                return None
+        waiting_bytes = int.from_bytes(fcntl.ioctl(terminal, termios.FIONREAD, bytes(4)), sys.byteorder)
+        if 0 < waiting_bytes <= len(b"yes\r\n") and (line := os.read(terminal, waiting_bytes)):
+            return line.strip().lower()
+    return None
+
+
 def confirm_size(
     client: Client, replaced: Iterable[tuple[bytes, bytes | None]], *, yes: bool = False
 ) -> None:
@@ -39,5 +79,5 @@ def confirm_size(
 
     if warning := why_short_lived(client, replaced):
         output.say(f"assent: {warning}")
-        if not yes and has_terminal() and not agrees("Go on?"):
-            raise click.exceptions.Exit(exit_codes.GENERAL)
+        if not yes:
+            count_down()

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvstore.cli import escapes, output
-from kvstore.cli.asking import YES, confirm_size
+from kvstore.cli.asking import YES
+from kvstore.cli.data.delete_size import confirm_delete
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound, Purged
 from kvstore.cli.moments import AT, MESSAGE, REV, explained, name_way_back, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
@@ -333,7 +334,7 @@ def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, mess
     One revision deletes at most 20000 keys. More are deleted in several revisions, so a reader may see only
     some of them gone. `assent undo` takes them back together. If the command is interrupted, repeat it.
 
-    If the keys are too large for the history, the command warns first, and asks on a terminal.
+    If the keys are too large for the history, the command warns first, and counts down on a terminal.
     """
     if recursive:
         _delete_tree(invocation, key, prefix, message, yes)
@@ -343,7 +344,7 @@ def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, mess
         raise BadKey("bad key: an empty prefix would delete everything: give at least one character")
     with invocation.client() as client:
         if prefix:
-            confirm_size(client, _doomed(client, key_bytes(key)), yes=yes)
+            confirm_delete(client, key_bytes(key), yes=yes)
             before = _revision_if_unmarked(client, key_bytes(key), message)
             with Progress("deleting keys"):
                 deleted = client.delete_all(key_bytes(key), message=message)
@@ -365,7 +366,7 @@ def _delete_tree(invocation: Invocation, key: str, prefix: bool, message: str, y
         raise BadKey("bad key: the root would delete everything: give a path below it")
     with invocation.client() as client:
         path = path_bytes(client, key)
-        confirm_size(client, _doomed(client, normal_path(path) + SEPARATOR), yes=yes)
+        confirm_delete(client, normal_path(path) + SEPARATOR, yes=yes)
         before = _revision_if_unmarked(client, normal_path(path) + SEPARATOR, message)
         with Progress("deleting keys"):
             deleted = client.delete_tree(path, message=message)
@@ -383,13 +384,6 @@ def _revision_if_unmarked(client: Client, prefix: bytes, message: str) -> int:
         with suppress(PermissionDenied):
             return client.range(*prefix_range(prefix), count_only=True).revision
     return 0
-
-
-def _doomed(client: Client, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yields what a delete would remove, as far as that can be read: a warning must not prevent it."""
-    with suppress(PermissionDenied, Compacted):
-        for page in client.pages(prefix):
-            yield from ((item.key, item.value) for item in page.items)
 
 
 def _write_deleted(invocation: Invocation, result: TreeDeleted) -> None:

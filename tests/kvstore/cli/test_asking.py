@@ -1,0 +1,48 @@
+"""The countdown, on a real terminal."""
+
+from __future__ import annotations
+
+import os
+import select
+
+import click
+import pytest
+
+from kvstore.cli import asking
+from tests.harness.waiting import WAIT_SECONDS
+
+
+@pytest.fixture
+def type_in(monkeypatch):
+    master, slave = os.openpty()
+    with open(master, "wb", buffering=0) as keyboard, open(slave) as terminal:
+
+        def type_in(text):
+            keyboard.write(text)
+            assert not text or select.select([terminal], [], [], WAIT_SECONDS)[0]
+            return terminal
+
+        monkeypatch.setattr("sys.stdin", terminal)
+        monkeypatch.setattr(asking, "has_terminal", lambda: True)
+        monkeypatch.setattr(asking, "COUNTDOWN_SECONDS", 1)
+        yield type_in
+
+
+@pytest.mark.parametrize("text", [b"", b"y\n", b"\x04"])
+def test_silence_a_yes_and_the_end_of_the_input_go_on(type_in, text):
+    type_in(text)
+    asking.count_down()
+
+
+@pytest.mark.parametrize("text", [b"n\n", b"No\n", b"\n"])
+def test_a_person_declines(type_in, text):
+    type_in(text)
+    with pytest.raises(click.exceptions.Exit):
+        asking.count_down()
+
+
+def test_the_next_line_of_a_script_stays_unread(type_in):
+    terminal = type_in(b"nginx -s reload\n")
+    asking.count_down()
+    os.set_blocking(terminal.fileno(), False)
+    assert terminal.readline() == "nginx -s reload\n"
