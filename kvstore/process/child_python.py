@@ -9,6 +9,9 @@ from collections.abc import Mapping
 from itertools import takewhile
 from pathlib import Path
 
+# `assent up` and the Procfile give it to their nodes at the very first start. It is no setting.
+FIRST_START_VARIABLE = "ASSENTD_FIRST_START"
+
 
 def python_command(*words: str) -> list[str]:
     """Without -P, a `secrets.py` in the working directory would be run in the place of Python's own."""

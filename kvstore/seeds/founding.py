@@ -21,6 +21,7 @@ from kvstore.seeds.sources import SourceEnd, conflict
 
 # Members call every second, and connect again within two. So the founders hear those that reach them.
 LISTEN_SECONDS: Final = 4.0
+FIRST_START_SECONDS: Final = 0.5  # see View.is_first_start
 SILENT_SEED_SECONDS: Final = 15.0  # for seeds that are no founders: they may never start
 SELF_CALL_SECONDS: Final = 1.5  # a node knows by then whether a seed leads to itself
 _KEY: Final = ", and have the same cluster.key or none"
@@ -44,6 +45,7 @@ class View(NamedTuple):
     lacks_room: str = ""  # why its disk could not take the cluster's data
     is_namesake: bool = False  # lately, it has run beside the member of its name
     ends: Mapping[str, SourceEnd] = {}  # of the founders' sources, as far as they have told them
+    is_first_start: bool = False  # one command starts all nodes on this machine, and has never done so before
 
 
 class Wait(NamedTuple):
@@ -294,7 +296,8 @@ def _all_founders(view: View, founders: tuple[str, ...]) -> list[Hello] | Wait:
     if not any(hello.may_lead for hello in heard):
         return Wait("all founders have --priority 0, so their cluster would never have a leader")
     is_any_silent = not all(names and all(names) for names in view.at_seeds.values())
-    if view.listened_seconds < (SILENT_SEED_SECONDS if is_any_silent else LISTEN_SECONDS):
+    seconds = FIRST_START_SECONDS if view.is_first_start and not view.own.restores else LISTEN_SECONDS
+    if view.listened_seconds < (SILENT_SEED_SECONDS if is_any_silent else seconds):
         return Wait(f"{name} listens for members of an existing cluster before it founds one", False)
     return sorted(heard, key=lambda hello: (not hello.may_lead, hello.name))
 

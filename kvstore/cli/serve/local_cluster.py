@@ -147,6 +147,9 @@ class LocalCluster:
         """True if the node's directory is gone, and other nodes can fill a new one."""
         return self.has_data() and not (self.directory / name).exists() and os.access(self.directory, os.W_OK)
 
+    def has_run(self) -> bool:
+        return self.has_data() or (self.directory / _LAYOUT_NAME).exists()
+
     def has_data(self) -> bool:
         return any((self.directory / name).exists() for name in self.names)
 

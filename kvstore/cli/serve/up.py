@@ -33,7 +33,7 @@ from kvstore.cli.serve.readiness import (
 )
 from kvstore.durable_files import make_durable_directory
 from kvstore.errors import AssentError
-from kvstore.process.child_python import python_command, python_environment
+from kvstore.process.child_python import FIRST_START_VARIABLE, python_command, python_environment
 
 STOP_SECONDS = 5.0
 _RESTART_SECONDS = 1.0  # after a node was killed
@@ -45,6 +45,7 @@ _NOT_FOR_THESE_NODES = (
     "ASSENT_CONFIG",
     "ASSENT_JOIN",
     "ASSENT_NODE_KEYS",
+    FIRST_START_VARIABLE,
 )
 
 
@@ -86,11 +87,12 @@ def up(
     directory = data_dir.absolute()
     with _alone_in(directory):
         cluster = _prepare(directory, size, port, clean)
+        is_first_start = not cluster.has_run()
         cluster.write_layout()
         if encrypt or cluster.is_encrypted:
             cluster.make_keys()
         etcd_addresses, pages = cluster.etcd_addresses(), cluster.http_addresses()
-        with _Nodes(cluster, {"etcd": etcd_addresses, "http": pages}) as running:
+        with _Nodes(cluster, {"etcd": etcd_addresses, "http": pages}, is_first_start) as running:
             if sys.stderr.isatty():  # a script takes the first line for the sign of readiness
                 click.echo("The cluster starts. That takes a few seconds.", err=True)
             cluster_id = running.await_service()
@@ -214,9 +216,12 @@ class Proxies:
 class _Nodes:
     """The processes of the nodes. None of them is left at the end of the `with` statement."""
 
-    def __init__(self, cluster: LocalCluster, addresses: dict[str, dict[str, str]]) -> None:
+    def __init__(
+        self, cluster: LocalCluster, addresses: dict[str, dict[str, str]], is_first_start: bool
+    ) -> None:
         """`addresses` has the optional addresses, which a node may lack, by setting and node."""
         self._cluster = cluster
+        self._is_first_start = is_first_start
         # Decided once, so that a node whose key file was deleted does not come back unencrypted.
         self._settings = {
             name: cluster.settings(name)
@@ -236,6 +241,7 @@ class _Nodes:
                 signal.signal(number, signal.default_int_handler)  # they end it as Ctrl-C does
         for name in self._cluster.names:
             self._start(name)
+        self._is_first_start = False
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> bool:
@@ -256,6 +262,8 @@ class _Nodes:
         flags = [f"--{key.replace('_', '-')}={value}" for key, value in settings.items()]
         flags += ["--http-edit"] if "http" in settings else []
         environment = {key: value for key, value in os.environ.items() if key not in _NOT_FOR_THESE_NODES}
+        if self._is_first_start:
+            environment[FIRST_START_VARIABLE] = "1"
         self._cluster.directory.mkdir(parents=True, exist_ok=True)  # a user may have deleted it
         with self._cluster.log_file(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import os
 import random
 import threading
 import time
@@ -18,6 +19,7 @@ from kvstore.node.seeded.seed_addresses import SeedAddresses
 from kvstore.node.seeded.successor_watch import SuccessorWatch
 from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.source_watch import Source
+from kvstore.process.child_python import FIRST_START_VARIABLE
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, Files, OsFiles
 from raft.disk.held_directory import hold
@@ -45,6 +47,7 @@ def run_seeded(settings: NodeSettings, run_phase: RunPhase, is_stopping: Callabl
         successor_of = SuccessorWatch(settings).successor_of
         read = partial(_begin_reading, settings)
         world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time, successor_of, read)
+        world = world._replace(is_first_start=FIRST_START_VARIABLE in os.environ)
         loop: RunLoop = RunLoop(settings, OsFiles(), world)
         with closing(loop):
             while not is_stopping():

@@ -64,6 +64,7 @@ class Surroundings(NamedTuple):
     unix_time: Callable[[], float]
     successor_of: SuccessorOf = lambda cluster_id, is_starting: ""
     read_source: ReadSource | None = None  # without it, the founders do not compare their sources
+    is_first_start: bool = False  # as in View
 
 
 class SeededWaiting(WaitingActor):
@@ -216,6 +217,7 @@ class SeededWaiting(WaitingActor):
             not settings.no_founding,
             self._home.lack_of_room(settings.disk_reserve_mib * MEBIBYTE) if is_led else "",
             now < self._is_namesake_until,
+            is_first_start=self._world.is_first_start,
         )
         founders = founding.founders_of(view)
         asks = 0 if settings.no_repair or founding.why_not_ask(view) else founding.cluster_to_ask(own, others)

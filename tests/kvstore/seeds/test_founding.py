@@ -66,6 +66,12 @@ def test_a_node_says_why_it_founds_nothing(seen, reason):
     assert reason in decide(seen).reason
 
 
+def test_the_very_first_start_listens_briefly_and_still_yields_to_data():
+    first = view(A, B, C, listened_seconds=1, is_first_start=True)
+    assert decide(first) == Promise(PLAN)
+    assert isinstance(decide(first._replace(witnesses={"d": 9})), Wait)
+
+
 def ends_at(cluster_id: str, position: int, **changes) -> SourceEnd:
     return SourceEnd("", False, True, cluster_id, (), position, position)._replace(**changes)
 
