@@ -104,7 +104,7 @@ class AssentSide:
             self.client.range(start, end, limit=1, keys_only=True, min_mod_revision=revision + 1).items
         )
 
-    def rows(self) -> Iterator[Row]:
+    def rows(self, likely: Iterable[tuple[bytes, int]] = ()) -> Iterator[Row]:
         start = ALL[0]
         while start:
             page = self.client.range(start, ALL[1], limit=PAGE_KEYS)

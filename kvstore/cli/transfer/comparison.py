@@ -11,7 +11,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from kvstore.errors import AssentError
 
@@ -95,6 +95,18 @@ class Comparison:
         self._database.execute("INSERT OR IGNORE INTO once_leased SELECT key FROM source WHERE lease != 0")
         self._database.execute("DELETE FROM source WHERE lease != 0 AND lease NOT IN leases")
 
+    def sizes(self, side: Literal["source", "target"]) -> Iterator[tuple[bytes, int]]:
+        """Yields the keys in order, each with the size of key and value."""
+        yield from self._database.execute(f"SELECT key, size FROM {side} ORDER BY key")
+
+    def leased_keys(self, leases: Iterable[int]) -> list[tuple[bytes, int, int, int]]:
+        """Returns the source's keys of these leases: with lease, creation, and the target's revision or 0."""
+        self._fill("leases", 1, zip(leases))
+        return self._database.execute(
+            "SELECT key, source.lease, source.created, coalesce(target.modified, 0) "
+            "FROM source LEFT JOIN target USING (key) WHERE source.lease != 0 AND source.lease IN leases"
+        ).fetchall()
+
     def source_count(self) -> int:
         return int(self._database.execute("SELECT count(*) FROM source").fetchone()[0])
 
@@ -131,7 +143,7 @@ class Comparison:
     def bounds(self, most_keys: int, most_bytes: int) -> Iterator[bytes]:
         """Divides the source into pages of this size, and yields each key at which a new page begins."""
         count = total_bytes = 0
-        for key, size_bytes in self._database.execute("SELECT key, size FROM source ORDER BY key"):
+        for key, size_bytes in self.sizes("source"):
             if count and (count == most_keys or total_bytes + size_bytes > most_bytes):
                 yield key
                 count = total_bytes = 0

@@ -47,6 +47,10 @@ class NoAnswer(EtcdFailed):
     """Nothing at this address has answered in HTTP."""
 
 
+class AnswerTooLong(EtcdFailed):
+    """The answer has more bytes than the caller takes."""
+
+
 def connected(endpoints: str, access: Access, timeout_seconds: float) -> Gateway:
     """Returns a client of the first that answers, of endpoints with commas between them."""
     if "@" in endpoints:  # messages and a web proxy would show it
@@ -95,15 +99,18 @@ class Gateway:
     def is_logged_in(self) -> bool:
         return "Authorization" in self._headers
 
-    def ask(self, method: str, /, **fields: object) -> dict[str, Any]:
-        """Calls a method such as "kv/range". Bytes may be anywhere in `fields`. Raises EtcdFailed."""
+    def ask(self, method: str, most_bytes: int = 0, /, **fields: object) -> dict[str, Any]:
+        """Calls a method such as "kv/range". Bytes may be anywhere in `fields`. Raises EtcdFailed.
+
+        `most_bytes` bounds the answer, unless it is 0.
+        """
         try:
-            return self._ask(method, fields)
+            return self._ask(method, fields, most_bytes)
         except EtcdFailed as error:
             if not self.user or not any(text in str(error) for text in _WANTS_LOGIN):
                 raise
         self._log_in()
-        return self._ask(method, fields)
+        return self._ask(method, fields, most_bytes)
 
     def metric(self, name: str) -> float:
         """Returns 0 if etcd does not show it at this address."""
@@ -134,14 +141,17 @@ class Gateway:
         else:
             self._headers = {**_HEADERS, "Authorization": answer["token"]}
 
-    def _ask(self, method: str, fields: dict[str, object]) -> dict[str, Any]:
+    def _ask(self, method: str, fields: dict[str, object], most_bytes: int = 0) -> dict[str, Any]:
         body = json.dumps(fields, default=lambda data: base64.b64encode(data).decode()).encode()
         try:
             headers = _HEADERS if method == "auth/authenticate" else self._headers
             with self._response(f"/v3/{method}", body, headers) as response:
                 if response.status != http.HTTPStatus.OK:
                     raise EtcdFailed(f"{self.url} refused: {_reason(response)}")
-                answer = json.load(response)
+                text = response.read(most_bytes or None).decode()
+                if most_bytes and response.read(1):
+                    raise AnswerTooLong(f"{self.url} answered with more than {most_bytes} bytes")
+                answer = json.loads(text)
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise NoAnswer(f"{self._way} gave no answer: {self._explained(error)}") from None
         if isinstance(answer, dict) and method == "lease/keepalive":  # a stream, of one answer here

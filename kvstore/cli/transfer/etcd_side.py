@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
 from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway, bytes_of
+from kvstore.cli.transfer.etcd_gateway import AnswerTooLong, EtcdFailed, Gateway, NoAnswer, bytes_of
 from kvstore.cli.transfer.mirror import BATCH_KEYS, KeyLost, Put, shown
 
 PAGE_BYTES: Final = 4 << 20  # the target size of a page
 # Of a page. etcd bounds a page only by its keys, and loads their values even if it is to send none. Any of
 # them may have 1.5 MiB, whatever the page before had.
 MAX_ROWS: Final = 32
+SMALL_DATABASE_BYTES: Final = 64 << 20  # no page is larger than the database
+SMALL_DATABASE_ROWS: Final = 10_000  # of a page of such a database
+KNOWN_ROWS: Final = 2000  # of a page whose size the other store tells
 WIDE_RANGE_KEYS: Final = 2000  # etcd counts all keys of the range for each page, so a wider one is narrowed
 _THREADS: Final = 8  # for leases, of which etcd takes only one in a call
 _TOO_LARGE: Final = "--max-request-bytes"  # which the remedy names
@@ -64,19 +67,47 @@ class EtcdSide:
         quota_bytes = int(status.get("dbSizeQuota") or self.gateway.metric("etcd_server_quota_backend_bytes"))
         return int(status.get("dbSizeInUse", 0)), quota_bytes
 
-    def rows(self) -> Iterator[Row]:
+    def rows(self, likely: Iterable[tuple[bytes, int]] = ()) -> Iterator[Row]:
+        if self._is_small():
+            yield from self._pages(b"\x00", b"", SMALL_DATABASE_ROWS)
+            return
+        for start, end, count in _ranges(likely):
+            rows = self._known_page(start, end, count + MAX_ROWS) if count > MAX_ROWS else None
+            yield from self._pages(start, end, MAX_ROWS) if rows is None else rows
+
+    def _is_small(self) -> bool:
+        try:
+            status = self.gateway.ask("maintenance/status")
+        except NoAnswer:
+            raise
+        except EtcdFailed:  # not every user may ask
+            return False
+        return 0 < int(status.get("dbSizeInUse") or status.get("dbSize", 0)) < SMALL_DATABASE_BYTES
+
+    def _known_page(self, start: bytes, end: bytes, limit: int) -> Iterator[Row] | None:
+        """Reads a range at once. Returns None if it has more keys or bytes than expected."""
+        span = {"key": start, "range_end": end or b"\x00"}
+        if int(self.gateway.ask("kv/range", count_only=True, **span).get("count", 0)) > limit:
+            return None
+        try:
+            answer = self.gateway.ask("kv/range", 4 * PAGE_BYTES, limit=limit, **span)
+        except AnswerTooLong:
+            return None
+        return None if answer.get("more") else map(_row, answer.get("kvs", ()))
+
+    def _pages(self, start: bytes, stop: bytes, most_rows: int) -> Iterator[Row]:
         """Each page asks only for the keys that share their first `depth` bytes with its start."""
-        start, limit, depth = b"\x00", MAX_ROWS, 0
-        while start:
-            end = _behind(start[:depth])
+        limit, depth = MAX_ROWS, 0
+        while start != stop:
+            end = min(filter(None, (_behind(start[:depth]), stop)), default=b"")
             answer = self.gateway.ask("kv/range", key=start, range_end=end or b"\x00", limit=limit)
-            rows = [_row(found) for found in answer.get("kvs", ())]
+            rows = [_row(found) for found in answer.pop("kvs", ())]
             yield from rows
             if answer.get("more"):
                 start = rows[-1].key + b"\x00"
-                depth += int(answer.get("count", 0)) > WIDE_RANGE_KEYS
+                depth += most_rows == MAX_ROWS and int(answer.get("count", 0)) > WIDE_RANGE_KEYS
                 size_bytes = sum(len(row.key) + len(row.value) for row in rows)
-                limit = max(1, min(MAX_ROWS, limit * PAGE_BYTES // size_bytes))
+                limit = max(1, min(most_rows, limit * PAGE_BYTES // size_bytes))
             else:
                 start, depth = end, len(end) - 1
 
@@ -177,6 +208,17 @@ def _for_each(call: Callable[[int], Result], leases: Collection[int]) -> list[Re
         finally:
             waiting.clear()
     return [results[lease] for lease in leases]
+
+
+def _ranges(sizes: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes, int]]:
+    """Divides all possible keys into ranges that each hold a page of these. Yields start, end and count."""
+    start, count, total_bytes = b"\x00", 0, 0
+    for key, size_bytes in sizes:
+        if count and (count == KNOWN_ROWS or total_bytes + size_bytes > PAGE_BYTES):
+            yield start, key, count
+            start, count, total_bytes = key, 0, 0
+        count, total_bytes = count + 1, total_bytes + size_bytes
+    yield start, b"", count
 
 
 def _behind(prefix: bytes) -> bytes:

@@ -12,11 +12,9 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final
 
-import click
-
 from kvstore.cli import output
-from kvstore.cli.asking import agrees, has_terminal
-from kvstore.cli.exit_codes import GENERAL, NotEqual
+from kvstore.cli.asking import count_down
+from kvstore.cli.exit_codes import NotEqual
 from kvstore.cli.progress import Progress
 from kvstore.cli.transfer.assent_side import AssentSide
 from kvstore.cli.transfer.etcd_gateway import Gateway
@@ -62,8 +60,8 @@ def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
         showing.close()
         for loss in losses:
             output.warn(loss)
-        if is_final and not yes and has_terminal() and not agrees("Go on?"):
-            raise click.exceptions.Exit(GENERAL)
+        if is_final and not yes:
+            count_down()
         showing.enter_context(progress)
 
     with (
@@ -129,7 +127,7 @@ def take_over(
         if prepare:
             mirror.prepare()
         else:
-            warnings += _last_run(mirror, own, replace=replace)
+            warnings += _last_run(mirror, own, replace=replace) + own.left_out()
         why = "" if prepare else mirror.why_not_equal()
         done = mirror.done
         own.end(done.source_revision, is_finished=not (prepare or why))

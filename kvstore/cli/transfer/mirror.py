@@ -63,8 +63,11 @@ class Side(Protocol):
     def has_put_after(self, revision: int, start: bytes, end: bytes) -> bool:
         """Tells whether a key of this range was put after the revision. The end \\0 means no end."""
 
-    def rows(self) -> Iterator[Row]:
-        """Yields all keys. Each page is read at the newest revision, which no compaction can take away."""
+    def rows(self, likely: Iterable[tuple[bytes, int]] = ()) -> Iterator[Row]:
+        """Yields all keys. Each page is read at the newest revision, which no compaction can take away.
+
+        `likely` has the keys of the other store in order, with their sizes, by which pages may be chosen.
+        """
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Returns the values of those keys that exist."""
@@ -123,6 +126,7 @@ class Mirror:
         self._seen_leases: set[int] = set()  # of the source, at any time of this run
         self._parking = self._parking_places() if parks else repeat(0)
         self.owner = ""  # of the parking leases, since several sources may have keys in one target
+        self.left_out: dict[int, int] = {}  # leases that are not to be copied, and how many keys each has
         self.found = Comparison()
         self.done = Copied()
 
@@ -133,14 +137,21 @@ class Mirror:
         """Reads both sides. Changes nothing."""
         self.done.source_revision = self._source.revision()
         self._seen_leases |= self._source.leases()
-        self.found.read_source(self._counted(self._source))
+        self.found.read_source(self._counted(self._source, self._target_sizes()))
         self.found.keep_leases(self._source.leases())
         self._target_revision = self._target.revision()
-        self.found.read_target(self._counted(self._target))
+        self.found.read_target(self._counted(self._target, self.found.sizes("source")))
         self.done.keys = self.found.source_count()
 
-    def _counted(self, side: Side) -> Iterator[Row]:
-        for number, row in enumerate(side.rows()):
+    def _target_sizes(self) -> Iterator[tuple[bytes, int]]:
+        """The comparison itself reads the target last, so that it sees the newest writes of others."""
+        if self._target_revision:
+            yield from self.found.sizes("target")
+        else:
+            yield from ((row.key, len(row.key) + len(row.value)) for row in self._target.rows())
+
+    def _counted(self, side: Side, likely: Iterable[tuple[bytes, int]]) -> Iterator[Row]:
+        for number, row in enumerate(side.rows(likely)):
             if not number % 1000:
                 self._tell(f"comparing: {output.counted(number, 'key')} of {side.name}")
             yield row
@@ -205,6 +216,7 @@ class Mirror:
             if leases == before:
                 break
         self.found.keep_leases(leases)
+        count -= sum(self.left_out.get(lease, 0) for lease in leases)
         ranges = pairwise([b"\x00", *self.found.bounds(_SCANNED_KEYS, _SCANNED_BYTES), b"\x00"])
         return count >= self.found.source_count() and not any(
             source.has_put_after(revision, start, end) for start, end in ranges
@@ -235,8 +247,8 @@ class Mirror:
         """Grants each lease with its full TTL, and attaches its keys. Returns False if a key was lost."""
         self._tell("granting leases")
         self._source_leases = self._source.leases()
-        self._seen_leases |= self._source_leases
-        ttls = self._source.lease_ttls(self._source_leases)
+        self._seen_leases = (self._seen_leases | self._source_leases) - self.left_out.keys()
+        ttls = self._source.lease_ttls(self._source_leases - self.left_out.keys())
         self.done.leases, self.done.ended_leases = len(ttls), len(self._seen_leases - ttls.keys())
         self.found.keep_leases(ttls)
         if self._deletes:

@@ -8,6 +8,7 @@ leaves a mark that tells what was here: a role without rights, so that no client
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, islice
@@ -37,6 +38,8 @@ class OwnWrites:
         self._mirror, self._found, self._etcd, self._ours = mirror, mirror.found, etcd, ours
         self._outcome = "Nothing was changed"
         self._held_from = 0  # the revision of etcd from whose keys on a preparation copies none
+        self._left_out_keys = ""  # some names
+        self._stays_finished = False  # whether this run spares leases, which an open move would not
         marks: list[re.Match[str]] = []
         with suppress(PermissionDenied):  # only an administrator reads and leaves marks
             pattern = re.compile(
@@ -111,19 +114,44 @@ class OwnWrites:
             *([f"--replace deletes what etcd does not have: {extra}"] if extra else []),
         ]
 
+    def _leave_out_ended(self) -> None:
+        """The mark lists no leases. So a lease counts as new in etcd if it has keys, and none went here."""
+        ended = set(self._mirror.left_out)
+        missing = stages.ended_since(self._stage, self._etcd, self._ours)
+        rows = self._found.leased_keys(missing | ended)
+        copies = set(self._ours.select(((key, at) for key, _, _, at in rows if at), is_signed=True))
+        counts = Counter(lease for _, lease, _, _ in rows)
+        ended |= missing - counts.keys()
+        ended |= {lease for key, lease, created, _ in rows if created <= self._copied and key not in copies}
+        keys = sorted(key for key, lease, _, _ in rows if lease in ended)
+        self._found.leave_out(keys)
+        self._mirror.left_out = {lease: counts[lease] for lease in ended}
+        self._left_out_keys = some_keys(keys)
+        self._stays_finished = bool(ended) or any(self._released())
+
+    def left_out(self) -> list[str]:
+        """Names the leases and keys that check() has taken out of the copy."""
+        if not (leases := self._mirror.left_out):
+            return []
+        keys = f", with {self._left_out_keys}" if self._left_out_keys else ""
+        return [
+            f"left out {output.counted(len(leases), 'lease')} that may have ended here since the move was "
+            f"finished: {stages.some_leases(leases)}{keys}"
+        ]
+
     def check(self) -> None:
-        """Raises NotOurs if the next round of a last run would undo what others have done."""
+        """Raises NotOurs if the next round of a last run would undo what others have done.
+
+        After a finished move, the round leaves out the leases that have ended in one of the stores.
+        """
+        if stages.is_finished(self._stage):
+            self._leave_out_ended()
         if changes := self._changes():
             raise NotOurs(
                 f"the import would overwrite {changes}. {self._outcome}. If the move is not over yet, delete "
                 f"these keys in etcd, and put the values that you want here. {_GIVE_UP}"
             )
-        if leases := stages.ended_since(self._stage, self._etcd, self._ours):
-            raise NotOurs(
-                f"an earlier import has finished the move, and this one would grant {leases}, which may have "
-                f"ended here since. {self._outcome}. {_GIVE_UP}"
-            )
-        if self._stage != stages.COPYING and (keys := some_keys(self._released())):
+        if self._stage == stages.PREPARED and (keys := some_keys(self._released())):
             raise NotOurs(
                 f"an earlier import has brought {keys} with a lease, which a client may hold here, though "
                 f"etcd no longer has such a key. {self._outcome}. If nobody does, delete it here. {_GIVE_UP}"
@@ -153,12 +181,13 @@ class OwnWrites:
     def begin(self, *, prepare: bool) -> None:
         """Precedes each round, so that the mark is true wherever that is interrupted."""
         self._outcome = "The import has stopped, and is not complete"
-        stage = self._stage if prepare else stages.of_last_run(self._stage, self._etcd, self._ours)
+        stays = prepare or self._stays_finished
+        stage = self._stage if stays else stages.of_last_run(self._stage, self._etcd, self._ours)
         self._set(self._found.staying(self._copied), stage)
 
     def delete_released(self) -> list[bytes]:
         """Follows check() and begin(). A lock that has ended in etcd must not block anybody here."""
-        keys = list(self._released())
+        keys = [] if self._stays_finished else list(self._released())
         for batch in batches(keys, len):
             self._ours.delete(batch)
         self._found.leave_out(keys)
@@ -166,7 +195,8 @@ class OwnWrites:
 
     def end(self, etcd_revision: int, *, is_finished: bool) -> None:
         copied = min(etcd_revision, self._held_from - 1) if self._held_from else etcd_revision
-        self._set(copied, stages.finished(self._ours) if is_finished else self._stage)
+        stage = stages.finished(self._ours) if is_finished else self._stage
+        self._set(copied, stages.LEASES_ENDED if self._mirror.left_out else stage)
 
     def _set(self, copied: int, stage: str) -> None:
         """The new mark comes before the old ones go, so that an interruption leaves one."""

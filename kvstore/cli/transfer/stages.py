@@ -16,6 +16,7 @@ from kvstore.cli.transfer.mirror import Side, is_parking
 
 PREPARED: Final = "prepared"  # no run has granted leases
 COPYING: Final = "copying"  # a last run has begun, and has not found the stores equal
+LEASES_ENDED: Final = "ended"  # finished, and without leases that the source had: equals no fingerprint
 _SHOWN: Final = 3  # leases in a message
 
 
@@ -36,11 +37,11 @@ def of_last_run(stage: str, source: Side, target: Side) -> str:
     return stage if is_finished(stage) and source.leases() <= target.leases() else COPYING
 
 
-def ended_since(stage: str, source: Side, target: Side) -> str:
-    """Names the leases that a run would grant, if they may have ended in the target of a finished move."""
+def ended_since(stage: str, source: Side, target: Side) -> set[int]:
+    """Returns the leases that a run would grant, if they may have ended in the target of a finished move."""
     if not is_finished(stage) or stage == finished(target):
-        return ""
-    return some_leases(source.leases() - target.leases())
+        return set()
+    return source.leases() - target.leases()
 
 
 def some_leases(leases: Iterable[int]) -> str:

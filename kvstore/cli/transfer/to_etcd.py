@@ -233,7 +233,7 @@ def _check_owner(
     # After the move, a lease runs out here while its owner renews it in etcd.
     leased = found.own_leased_keys() if stages.is_finished(last.stage) else ()
     held = (f"the key {shown(key)}, whose lease a client may hold" for key, _, _ in leased)
-    ended = filter(None, [stages.ended_since(last.stage, ours, etcd)])
+    ended = filter(None, [stages.some_leases(stages.ended_since(last.stage, ours, etcd))])
     if names := list(islice(chain(written, deleted, accounts, ended, held), _SHOWN)):
         what = "has changes from after the last export" if last.revision else "has data of its own"
         if doubt:

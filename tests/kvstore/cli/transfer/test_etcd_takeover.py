@@ -32,6 +32,7 @@ def both():
 def test_keys_come_over_page_by_page_with_their_bytes(both, monkeypatch):
     monkeypatch.setattr(etcd_side, "WIDE_RANGE_KEYS", 4)
     monkeypatch.setattr(etcd_side, "MAX_ROWS", 3)
+    monkeypatch.setattr(etcd_side, "SMALL_DATABASE_BYTES", 0)
     values = {b"/registry/%d" % number: bytes([number, 0, 255]) for number in range(20)}
     for key, value in {**values, b"\x01": b"", b"\xff\xff": b"last"}.items():
         both.etcd.put(key, value)
@@ -151,7 +152,7 @@ def test_a_key_whose_lease_ends_meanwhile_is_left_out(both, monkeypatch):
 
 def test_a_key_that_is_too_long_here_is_named(both, monkeypatch):
     rows = [Row(b"/long" * 1000, b"1", 0, 2, 2)]
-    monkeypatch.setattr(EtcdSide, "rows", lambda self: iter(rows))
+    monkeypatch.setattr(EtcdSide, "rows", lambda self, likely: iter(rows))
     with pytest.raises(TooLarge, match=r"the key '/long/long.* has 5000 bytes, and the limit is 4096"):
         both.take_over()
 
@@ -184,6 +185,7 @@ def test_an_import_without_replace_says_that_it_keeps_other_keys(both):
 
 
 def test_no_page_can_be_huge_and_few_ask_for_a_wide_range(monkeypatch):
+    monkeypatch.setattr(EtcdSide, "_is_small", lambda self: False)
     monkeypatch.setattr(etcd_side, "WIDE_RANGE_KEYS", 100)
     random, asked = Random(1), []
     keys = sorted({bytes(random.choices(b"\0\1a\xfe\xff", k=random.randint(1, 7))) for _ in range(9000)})
@@ -277,8 +279,8 @@ def test_a_lease_of_the_cluster_with_an_id_of_etcd_is_not_revoked(both):
 def test_history_is_discarded_only_after_a_warning_and_a_person_may_decline(both, monkeypatch):
     revision = both.ours.put("/own", "1").revision
     both.ours.delete("/own")
-    monkeypatch.setattr("kvstore.cli.transfer.from_etcd.has_terminal", lambda: True)
-    monkeypatch.setattr("kvstore.cli.transfer.from_etcd.agrees", lambda question: False)
+    monkeypatch.setattr("kvstore.cli.asking.has_terminal", lambda: True)
+    monkeypatch.setattr("kvstore.cli.asking._typed_answer", lambda: b"n")
     assert both.command("--prepare").exit_code == GENERAL and both.ours.get("/own", revision=revision)
     assert "discards this cluster's history up to revision 3" in both.command("--prepare", "--yes").output
     both.ours.put("/own", "2")

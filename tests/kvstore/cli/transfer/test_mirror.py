@@ -35,7 +35,7 @@ class Store:
     def has_put_after(self, revision, start, end):
         return any(row.mod_revision > revision for row in self.keys.values())
 
-    def rows(self):
+    def rows(self, likely=()):
         return iter(sorted(self.keys.values()))
 
     def values(self, keys):

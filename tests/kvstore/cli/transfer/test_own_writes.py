@@ -98,6 +98,9 @@ class Move:
     def run(self, monkeypatch):
         etcd, ours, prepare = self.both.etcd, self.both.ours, self.random.random() < 0.4
         before, source = records(ours), records(etcd)
+        # A lease that has only new keys in etcd passes for a new one.
+        old = {item.lease for key, item in source.items() if self.copies.get(key) == item.create_revision}
+        self.revoked -= {item.lease for item in source.values()} - old
         with monkeypatch.context() as patch:
             if self.random.random() < 0.3:
                 interrupt_writes(patch, self.random.randrange(3))
@@ -119,7 +122,10 @@ class Move:
                 }
                 self.is_finished |= done.equal
                 self.was_finished |= done.equal
-                assert prepare or (done.equal and in_order(ours, source) == in_order(etcd, source))
+                live = {0, *ours.leases().ids}
+                come = {key for key in source if source[key].lease in live}
+                assert prepare or (done.equal and in_order(ours, come) == in_order(etcd, come))
+                assert prepare or come == source.keys() or "left out" in " ".join(done.warnings)
         after = records(ours)
         for key, item in self.put.items():
             # The first run raises all revisions.
@@ -172,8 +178,22 @@ def test_a_lease_without_keys_that_was_revoked_after_the_move_stays_so(both):
     both.take_over()
     both.ours.revoke_lease(7)
     both.take_over(prepare=True)
-    with pytest.raises(NotOurs, match="would grant the lease 7"):
-        both.take_over()
+    for _ in range(2):
+        assert "the lease 7" in both.take_over().warnings[0] and not both.ours.leases().ids
+
+
+def test_a_repeated_import_leaves_out_an_ended_lease_and_copies_the_rest(both):
+    both.etcd.put("/ended", "", lease=both.etcd.grant_lease(500, id=7).id)
+    both.take_over()
+    both.ours.revoke_lease(7)
+    for night in (8, 9):
+        both.etcd.put("/config", str(night))
+        both.etcd.put(f"/new/{night}", "", lease=both.etcd.grant_lease(500, id=night).id)
+        done = both.take_over()
+        assert done.equal and not done.ended_leases and "the lease 7, with /ended" in done.warnings[0]
+        assert both.ours.get("/config").value == b"%d" % night and both.ours.get("/ended") is None
+        assert both.ours.get(f"/new/{night}").lease == night and 7 not in both.ours.leases().ids
+    assert both.take_over(replace=True).equal and both.ours.get("/ended").lease == 7
 
 
 def test_leases_follow_etcd_until_a_last_run_has_finished(both, monkeypatch):
@@ -187,8 +207,9 @@ def test_leases_follow_etcd_until_a_last_run_has_finished(both, monkeypatch):
     both.ours.revoke_lease(8)  # as if it had run out
     assert both.take_over().equal and [*records(both.ours)] == [b"/lock/8"]
     both.etcd.revoke_lease(8)  # its owner now renews it here
-    with pytest.raises(NotOurs, match="/lock/8 with a lease, which a client may hold"):
-        both.take_over()
+    for lease in (9, 10):
+        both.etcd.grant_lease(500, id=lease)
+        assert "/lock/8" in both.take_over().warnings[0] and both.ours.get("/lock/8").lease == 8
 
 
 @pytest.mark.full
