@@ -157,6 +157,23 @@ class Divergence:
                 return index
         return 0
 
+    def own_at(self, index: Index) -> int | None:
+        return self._own.get(index)
+
+    def is_split(self, node_id: NodeId) -> bool | None:
+        """Returns True if no state can have a quorum, False if all voters agree, and otherwise None.
+
+        The highest index that tells one or the other counts.
+        """
+        voters, has_quorum = self._configuration.electorate, self._configuration.has_quorum
+        for index, own in sorted(self._own, reverse=True):
+            words = {it: own if it == node_id else self._heard.get(it, {}).get(index) for it in voters}
+            if (values := set(words.values())) <= {own}:
+                return False
+            if not any(has_quorum([it for it in voters if words[it] in (value, None)]) for value in values):
+                return True
+        return None
+
     def _compare(self, node_id: NodeId, index: Index, own: int, theirs: int) -> None:
         if own == theirs:
             self.suspects.pop(node_id, None)

@@ -26,7 +26,6 @@ class Doubt:
         self.command = command
         self.answer = answer
         self.has_sufficed_at: NodeId | None = None  # that replica may have told a caller of its success
-        self.is_settled = False  # the failure is the command's outcome
         self._is_replay = is_replay
         self._short = {node_id}
         self._beyond: set[NodeId] = set()  # their records begin later, so they will never tell
@@ -41,11 +40,10 @@ class Doubt:
         elif account.record.first_index > self.index:
             self._beyond.add(node_id)
 
-    def look(self, now: float, configuration: Configuration, patience_seconds: float) -> None:
+    def is_settled(self, now: float, configuration: Configuration, patience_seconds: float) -> bool:
         """Waits a little for the voters beyond a quorum, since one success counts for more than that."""
         if configuration.has_quorum(list(self._short & configuration.electorate)):
             has_all = configuration.electorate <= self._short
             self._quorum_at = min(self._quorum_at, -inf if has_all else now)
         is_forgotten = self._beyond and configuration.electorate <= self._short | self._beyond
-        if (self._is_replay and is_forgotten) or now >= self._quorum_at + patience_seconds:
-            self.is_settled = True
+        return bool(self._is_replay and is_forgotten) or now >= self._quorum_at + patience_seconds

@@ -8,14 +8,14 @@ from typing import Final
 
 from raft.state_machine import Scanned
 
-# A mark is the checksum of one entry's outcome. Marks are stored, and compared between releases.
+# A mark is the checksum of one entry's decision: a bool, an int, or the type of an exception. It is stored.
 MARK_BYTES: Final = 4
-NOTHING: Final = bytes(MARK_BYTES)  # the entry has no command, or the command returned None
+NOTHING: Final = bytes(MARK_BYTES)  # the entry has no command, or the command returned another type
 SHORTAGE: Final = b"\xff" * MARK_BYTES  # memory or stack ran out, which may not happen at another replica
 
 
 def mark_of(checksum: int) -> bytes:
-    """Returns the mark of any other outcome."""
+    """Returns the mark of a decision."""
     return (checksum % 0xFFFF_FFFE + 1).to_bytes(MARK_BYTES)
 
 

@@ -1,44 +1,65 @@
-"""What a guard knows of the other members' programs, and whom it still has to ask. Pure."""
+"""A guard's talk with its peers: it asks for their accounts, answers them, and knows their programs. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from raft.core.entries import NodeId
+from raft.core.messages import StateReport
+from raft.guard.account import Account
+from raft.guard.doubt import Doubt
+from raft.guard.probation import Probation
+from raft.guard.record import Record
 
 ASK_SECONDS: Final = 5.0  # between two questions to a silent member, once nothing waits for it
+TOLD_MARKS: Final = 1 << 18  # the latest; so an account has about a megabyte at most
 
 
 class Peers:
-    """Owned by one applier."""
+    """Owned by one applier. `question` returns what that wants to know now."""
 
-    def __init__(self, places: frozenset[str]) -> None:
-        self._own = places
-        self._places: dict[NodeId, frozenset[str]] = {}  # as each member last told them
-        self._answered: set[NodeId] = set()
+    def __init__(self, question: Callable[[], Account], send: Callable[[NodeId, StateReport], None]) -> None:
+        self._question, self._send = question, send
+        self.places: dict[NodeId, frozenset[str] | None] = {}  # of each other member, as it last told them
+        self.answered: set[NodeId] = set()
         self._ask_at = 0.0
 
-    def hear(self, node_id: NodeId, places: frozenset[str], *, is_answer: bool) -> None:
-        self._places[node_id] = places
-        if is_answer:
-            self._answered.add(node_id)
+    def follow(self, members: list[NodeId]) -> None:
+        before, self.places = self.places, {node: self.places.get(node) for node in members}
+        self.answered.intersection_update(members)
+        self.ask(node for node in members if node not in before)
 
-    def has_answered(self, node_id: NodeId) -> bool:
-        return node_id in self._answered
+    def ask(self, nodes: Iterable[NodeId]) -> None:
+        """Only a doubt asks those that have answered."""
+        question = self._question()
+        for node in nodes if question.wanted_index else ():
+            if node in self.places and (question.doubted_index or node not in self.answered):
+                self._send(node, question.report())
 
-    def ask_again(self, node_id: NodeId) -> None:
-        self._answered.discard(node_id)
+    def tick(self, now: float, *, is_urgent: bool) -> None:
+        if is_urgent or now >= self._ask_at:
+            self._ask_at = now + ASK_SECONDS
+            self.ask(self.places)
 
-    def silent(self, members: Iterable[NodeId], now: float, *, is_urgent: bool) -> list[NodeId]:
-        """Returns those that are to be asked now."""
-        if now < self._ask_at and not is_urgent:
-            return []
-        self._ask_at = now + ASK_SECONDS
-        return [node_id for node_id in members if node_id not in self._answered]
+    def answer(self, node: NodeId, asked: Account, record: Record) -> None:
+        first_index = max(asked.wanted_index, record.last_index + 1 - TOLD_MARKS)
+        if asked.is_old and not asked.doubted_index:  # only the mark of a shortage is the same in 0.7
+            first_index = record.last_index + 1
+        told = record.since(first_index)
+        if asked.is_old and told.marks:
+            told.put(told.first_index + 1, b"")
+        self._send(node, self._question()._replace(wanted_index=0, record=told, is_old=asked.is_old).report())
 
-    def knows(self, members: Iterable[NodeId]) -> bool:
-        return self._places.keys() >= set(members)
-
-    def common_places(self, members: Iterable[NodeId]) -> frozenset[str]:
-        return self._own.intersection(*(self._places[each] for each in members if each in self._places))
+    def hear(self, node: NodeId, account: Account, probation: Probation | None, doubt: Doubt | None) -> None:
+        self.places[node], record = account.places, account.record
+        if doubt is not None:
+            doubt.hear(node, account)
+        if not account.wanted_index:
+            self.answered.add(node)
+            if probation is not None:
+                probation.hear(node, record.since(record.last_index + 1) if account.is_old else record)
+        elif node not in self.answered:
+            self.ask([node])
+            if probation is not None:
+                probation.expected.add(node)

@@ -1,8 +1,9 @@
 """The time after a start in which a replica serves nobody: it must first have the state that it should have.
 
 A replay and a catching up are one case. The witnesses are the replica's own record and those of its peers.
-The replica is wrong if more witnesses have one other outcome or fingerprint than have any further one. So a
-lone witness is enough, and peers outvote a record that a wrong program has left.
+A decision is wrong if more witnesses have one other than have any further one. So a lone witness is enough,
+and peers outvote a record that a wrong program has left. A state is wrong only as a running replica's is: a
+quorum of several has agreed on another. A lone fingerprint may be of a class that is not deterministic.
 
 Pure: the time is passed in.
 """
@@ -10,18 +11,20 @@ Pure: the time is passed in.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Mapping
+from collections.abc import Mapping
 from math import inf
 from typing import Final, NamedTuple
 
 from raft.core.entries import Index, NodeId
 from raft.core.membership import Configuration
+from raft.guard.journal import Journal
 from raft.guard.machine import MARK_BYTES, SHORTAGE
 from raft.guard.record import Fingerprint, Record
 
 # For the last peers it waits one election timeout. It waits this many without a quorum of them, which may be
 # away or have an earlier release of Assent.
 LONG_PATIENCE: Final = 3
+MOST_PATIENCE_SECONDS: Final = 1.0  # of a longer election timeout, or the first calls would expire
 
 
 class Objection(NamedTuple):
@@ -35,27 +38,26 @@ class Objection(NamedTuple):
 class Probation:
     """Owned by one applier. `start_index` is that of the snapshot from which the replica goes on."""
 
-    def __init__(self, node_id: NodeId, own: Record, start_index: Index, patience_seconds: float) -> None:
+    def __init__(self, node_id: NodeId, journal: Journal, start_index: Index, timeout_seconds: float) -> None:
         self.fresh = Record(start_index + 1)  # what this run has seen
-        self.fingerprint: Fingerprint | None = None  # likewise
-        self.unchanged: Fingerprint | None = None  # the last run's, while the state is still the one it had
-        if own.fingerprint is not None and own.fingerprint.at <= start_index:  # no replay gets there
-            self.unchanged = own.fingerprint if own.fingerprint.at == start_index else None
-            own.fingerprint = None
-        self._node_id = node_id
-        self._records = {node_id: own}
-        self._expected: set[NodeId] = set()
-        self._patience_seconds = patience_seconds
+        self.taken: dict[tuple[Index, frozenset[str]], Fingerprint] = {}  # likewise
+        self.waived_index: Index = 0  # something differs here, but is no reason to refuse
+        own = journal.record.since(start_index + 1)
+        both = own.fingerprint, own.agreed
+        # The last run's, while the state is still the one it had. No replay gets to an earlier one.
+        self.unchanged = next((it for it in both if it and it.at == start_index), None)
+        own.fingerprint, own.agreed = (it if it and it.at > start_index else None for it in both)
+        self._journal, self._records = journal, {node_id: own}
+        self._configuration = Configuration()
+        self.expected: set[NodeId] = set()  # these have asked something, so they run, and are worth the wait
+        self._patience_seconds = min(timeout_seconds, MOST_PATIENCE_SECONDS)
         self._judged_index = start_index
         self._until = inf  # it goes on without the peers from then on; inf before the first look
-        self._is_in_touch = False
+        self.is_in_touch = False  # a leader has given entries or a read
+        self._knows_leader = False
         self._quorum_at = inf
         self.is_heard = False  # no further witness is waited for
         self.waits = True  # for witnesses; nothing is applied meanwhile
-
-    def expect(self, node_id: NodeId) -> None:
-        """This peer has asked something, so it runs, and is worth the long wait."""
-        self._expected.add(node_id)
 
     def hear(self, node_id: NodeId, record: Record) -> None:
         """Only a peer's first record counts, or a busy cluster would never be caught up with."""
@@ -63,37 +65,43 @@ class Probation:
             self._records[node_id] = record
             self._judged_index = 0
 
-    def look(self, now: float, configuration: Configuration, *, is_in_touch: bool) -> None:
-        """`is_in_touch`: a leader has just given entries or a read. Then the peers get their time anew."""
-        if self._until == inf or (is_in_touch and not self._is_in_touch):
-            self._until, self._is_in_touch = now + LONG_PATIENCE * self._patience_seconds, is_in_touch
+    def look(self, now: float, configuration: Configuration, *, knows_leader: bool) -> None:
+        """The peers get their time anew when the first leader is heard, since the network works from then."""
+        if self._until == inf or (knows_leader and not self._knows_leader):
+            self._until = now + LONG_PATIENCE * self._patience_seconds
+        self._configuration, self._knows_leader = configuration, knows_leader or self.is_in_touch
         voters = configuration.electorate
         if voters and configuration.has_quorum(list(voters & self._records.keys())):
             has_all = voters <= self._records.keys()
             self._quorum_at = min(self._quorum_at, -inf if has_all else now)
-        has_enough = (
-            now >= self._quorum_at + self._patience_seconds and self._expected <= self._records.keys()
-        )
-        self.is_heard = has_enough or (self._is_in_touch and now >= self._until)
+        has_enough = now >= self._quorum_at + self._patience_seconds and self.expected <= self._records.keys()
+        self.is_heard = has_enough or (self.is_in_touch and now >= self._until)
         self.waits = not self.is_heard and now < self._until
 
     @property
     def end_index(self) -> Index:
         return max(record.last_index for record in self._records.values())
 
-    def due(self, applied_index: Index, places: frozenset[str]) -> Fingerprint | None:
-        """Returns the latest fingerprint of a witness that this program can still compute."""
-        known = (record.fingerprint for record in self._records.values())
-        usable = [each for each in known if each and each.at >= applied_index and each.places <= places]
-        return max(usable, key=lambda each: (each.at, len(each.places)), default=None)
+    def _known(self) -> list[Fingerprint]:
+        return [it for record in self._records.values() for it in (record.fingerprint, record.agreed) if it]
 
-    def agreeing(self, fingerprint: Fingerprint) -> list[NodeId]:
-        """Returns this replica, and the peers that have this fingerprint."""
-        peers = (node_id for node_id, record in self._records.items() if record.fingerprint == fingerprint)
-        return sorted({self._node_id, *peers})
+    def _witnesses(self, seen: Fingerprint) -> frozenset[NodeId]:
+        return frozenset(name for name, it in self._records.items() if seen in (it.fingerprint, it.agreed))
+
+    def is_agreed(self, seen: Fingerprint, *further: NodeId) -> bool:
+        voters = self._witnesses(seen).union(further) & self._configuration.electorate
+        has_quorum = len(voters) > 1 and self._configuration.has_quorum(voters)
+        return has_quorum or any(seen == record.agreed for record in self._records.values())
+
+    def due(self, least_index: Index, places: frozenset[str]) -> Fingerprint | None:
+        """Returns the next fingerprint to take: the latest agreed one, and then the latest of all."""
+        usable = [each for each in self._known() if each.at >= least_index and each.places <= places]
+        usable.sort(key=lambda each: (each.at, len(each.places)))
+        wanted = [*filter(self.is_agreed, usable)][-1:] + usable[-1:]
+        return next((each for each in wanted if each[:2] not in self.taken), None)
 
     def objection(self) -> Objection | None:
-        """Judges what is new in `fresh`, and the `fingerprint`."""
+        """Judges what is new in `fresh`, and the fingerprints that were `taken`."""
         fresh = self.fresh
         first_index, self._judged_index = max(fresh.first_index, self._judged_index + 1), fresh.last_index
         if not all(_agree(fresh, record, first_index) for record in self._records.values()):
@@ -101,15 +109,17 @@ class Probation:
                 marks = {node_id: each.between(index, index) for node_id, each in self._records.items()}
                 if witnesses := _against(fresh.between(index, index), marks):
                     is_of_memory = SHORTAGE in (fresh.between(index, index), marks[min(witnesses)])
-                    return Objection(index, witnesses, is_of_memory=is_of_memory)
-        if (own := self.fingerprint) is not None:
-            known = {node_id: record.fingerprint for node_id, record in self._records.items()}
-            comparable = {node_id: each for node_id, each in known.items() if each and each[:2] == own[:2]}
-            if witnesses := _against(own, comparable):
-                theirs = comparable[min(witnesses)]
-                # If the last run agrees with them, the state only looks different to this program.
-                if self.unchanged is None or self.unchanged._replace(at=own.at) != theirs:
-                    return Objection(own.at, witnesses, own.value, theirs.value)
+                    if is_of_memory or not self._journal.is_missing:
+                        return Objection(index, witnesses, is_of_memory=is_of_memory)
+                    self.waived_index = index
+        for theirs in self._known():
+            own = self.taken.get(theirs[:2], theirs)
+            # If the last run agrees with them, the state only looks different to this program.
+            if own != theirs and not (self.unchanged and self.unchanged[1:] == theirs[1:]):
+                if self.is_agreed(theirs) and not self._journal.is_split:
+                    return Objection(own.at, self._witnesses(theirs), own.value, theirs.value)
+                if not self.is_agreed(own):
+                    self.waived_index = own.at
         return None
 
     def has_recorded(self, index: Index) -> bool:
@@ -122,7 +132,7 @@ def _agree(fresh: Record, other: Record, first_index: Index) -> bool:
     return theirs == fresh.between(first_index, first_index + len(theirs) // MARK_BYTES - 1)
 
 
-def _against(own: Hashable, words: Mapping[NodeId, Hashable]) -> frozenset[NodeId]:
+def _against(own: bytes, words: Mapping[NodeId, bytes]) -> frozenset[NodeId]:
     """Returns the witnesses that outvote this replica. One without a word abstains."""
     ranking = [*Counter(filter(None, words.values())).most_common(2), (own, 0), (own, 0)]
     (top, votes), (_, next_votes) = ranking[:2]

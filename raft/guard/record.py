@@ -1,4 +1,4 @@
-"""What a replica has seen of the log's effects: the mark of each outcome, and one fingerprint. Pure."""
+"""What a replica has seen of the log's effects: the mark of each outcome, and two fingerprints. Pure."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ class Record:
     first_index: Index = 1
     marks: bytearray = field(default_factory=bytearray)  # of consecutive entries
     fingerprint: Fingerprint | None = None  # the latest
+    agreed: Fingerprint | None = None  # the latest that a quorum of several replicas has had
 
     @property
     def last_index(self) -> Index:
@@ -41,8 +42,8 @@ class Record:
                 del self.marks[(first_index - self.first_index) * MARK_BYTES :]
             else:
                 self.first_index, self.marks = first_index, bytearray()
-            if self.fingerprint is not None and self.fingerprint.at >= first_index:
-                self.fingerprint = None
+            both = self.fingerprint, self.agreed
+            self.fingerprint, self.agreed = (it if it and it.at < first_index else None for it in both)
         self.marks += marks
         if len(self.marks) > 2 * KEPT_MARKS * MARK_BYTES:
             self.first_index = self.last_index + 1 - KEPT_MARKS
@@ -51,4 +52,5 @@ class Record:
     def since(self, first_index: Index) -> Record:
         """Returns a copy without the earlier marks."""
         first_index = min(max(first_index, self.first_index), self.last_index + 1)
-        return Record(first_index, bytearray(self.between(first_index, self.last_index)), self.fingerprint)
+        marks = bytearray(self.between(first_index, self.last_index))
+        return Record(first_index, marks, self.fingerprint, self.agreed)

@@ -22,17 +22,13 @@ def of_objection(objection: Objection, node_id: NodeId, command: str, journal: P
             f"{command} had a different amount of memory or stack when it first ran, at index {at}. Restart "
             f"this replica with the program and the limits of that run, or {_RENEW}"
         )
-    elif witnesses == {node_id}:
-        reason = (
-            f"{what} before the restart, at index {at}. Start the old program, let it answer a call, and "
-            "stop it cleanly: then no command runs again. If the program is the same, its class is not "
-            f"deterministic; to accept other results, stop all replicas and delete {journal} at each"
-        )
     else:
-        reason = (
-            f"{what} at {', '.join(sorted(witnesses - {node_id}))}, at index {at}. Start the old program, "
-            f"let it answer a call, and stop it cleanly. If the others have this program already, {_RENEW}"
-        )
+        where = "before the restart" if node_id in witnesses else f"at {', '.join(sorted(witnesses))}"
+        reason = f"{what} {where}, at index {at}. Start the old program, let it answer, and stop it cleanly. "
+        if journal is not None:
+            scope = "each replica that refuses" if own == theirs else "all replicas, if none serves"
+            reason += f"To accept the replay instead, stop {scope}, and delete {journal} at each. "
+        reason += f"If other replicas serve, you can also {_RENEW}"
     return FenceMark(at, own, theirs, reason)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from actors import Address
 from raft.actor_messages import Propose, TransferLeadership
@@ -13,7 +13,6 @@ from raft.core.entries import EntryKind, Index
 from raft.core.errors import Unstorable
 from raft.core.messages import AppendEntries
 from raft.disk.wal import WriteAheadLog
-from raft.guard.messages import DropSkipped, SnapshotWish
 from raft.replication.introductions import IntroducingReplication
 from raft.replication.meetings import Home
 from raft.storage import DiskFull, MemoryStorage, Storage
@@ -23,6 +22,20 @@ log = logging.getLogger("assent.guard")
 KEPT_SEGMENTS: Final = 8  # a longer log does not wait for a quorum to confirm a snapshot
 
 LastState = Callable[[], tuple[Index, Iterator[bytes]] | None]
+
+
+class SnapshotWish(NamedTuple):
+    """Whether the schedule may take a snapshot now, and whether a long replay calls for one."""
+
+    is_allowed: bool
+    is_wanted: bool
+    confirmed_index: int  # a quorum has had the same state here, so no earlier snapshot is needed
+
+
+class DropSkipped(NamedTuple):
+    """The state from a former snapshot is right, so the snapshots that the start passed over can go."""
+
+    then: Callable[[], None]  # called once they are gone
 
 
 class GuardedReplication(IntroducingReplication):

@@ -54,7 +54,8 @@ campaign-outages: $(VENV)/.test
 
 ## [SEEDS=100] [FIRST=1] A drawn class of the library goes through edits, stops, crashes and rollbacks
 campaign-releases: $(VENV)/.test
-	ASSENT_FIRST_SEED=$(FIRST) ASSENT_RELEASE_SEEDS=$(SEEDS) $(BIN)/python -m pytest -q tests/raft/guard/test_releases.py
+	ASSENT_FIRST_SEED=$(FIRST) ASSENT_RELEASE_SEEDS=$(SEEDS) $(BIN)/python -m pytest -q \
+		tests/raft/guard/test_releases.py tests/raft/guard/test_habits.py
 
 ## [SEEDS=100] [FIRST=1] Clusters with seeds lose disks, move and scale, in the simulator and
 ## then with real nodes and names; 25 minutes; needs namespaces

@@ -1,76 +1,54 @@
-"""Replicas of a class go from the last release to this one, and back, while they take calls."""
-
-import os
-import signal
-import subprocess
-import sys
-from contextlib import ExitStack
+"""Replicas of a class go from a release to this one, and back, while they take calls."""
 
 import pytest
 
-from kvstore.testing.ports import free_ports
-from tests.docs.markdown import ROOT
-from tests.golden.releases import unpack_program
-
-PROGRAM = """
-import sys
-from dataclasses import dataclass
-from raft.replicated import Replicated, command, replicate
-
-@dataclass
-class Order:
-    number: int
-
-class Orders(Replicated):
-    def __init__(self):
-        self.orders = []
-
-    @command
-    def place(self, order):
-        self.orders.append(order)
-        return sum(each.number for each in self.orders)
-
-name, *ports = sys.argv[1:]
-members = {f"n{number}": f"tcp://127.0.0.1:{port}" for number, port in enumerate(ports, 1)}
-with replicate(Orders(), name, members=members, storage=name, timeout_seconds=60) as orders:
-    for line in sys.stdin:
-        print(orders.place(Order(1)), flush=True)
-"""
+from tests.golden.releases import UPGRADABLE, unpack_program
+from tests.harness.process_cluster import ROOT
+from tests.raft.guard.processes import Processes
 
 
 @pytest.mark.full
-def test_each_replica_is_upgraded_and_rolled_back_in_turn(tmp_path):
-    old, ports, running, total = unpack_program(tmp_path / "old"), [*map(str, free_ports(3))], {}, 0
-    (tmp_path / "orders.py").write_text(PROGRAM)
-    with ExitStack() as stack, (tmp_path / "log").open("w") as log:
-
-        def start(name, library):
-            running[name] = stack.enter_context(
-                subprocess.Popen(
-                    [sys.executable, "orders.py", name, *ports],
-                    cwd=tmp_path,
-                    env=os.environ | {"PYTHONPATH": str(library)},
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    stderr=log,
-                    text=True,
-                )
-            )
-
-        for name in ("n1", "n2", "n3"):
-            start(name, old)
+@pytest.mark.parametrize("version", UPGRADABLE)
+def test_each_replica_is_upgraded_and_rolled_back_in_turn(tmp_path, version):
+    old = unpack_program(tmp_path / "old", version)
+    with Processes(tmp_path, library=old) as replicas:
+        for name in replicas.members:
+            replicas.ask(name, "load")
         for library in (ROOT, old, ROOT):
-            for name in ("n1", "n2", "n3"):
-                for process in running.values():
-                    total += 1
-                    print(file=process.stdin, flush=True)
-                    assert process.stdout.readline() == f"{total}\n"
-                if name == "n2":
-                    running[name].kill()
-                running[name].stdin.close()
-                assert running[name].wait(60) in (0, -signal.SIGKILL)
-                start(name, library)
+            replicas.library = library
+            for name in replicas.members:
+                replicas.place()
+                replicas.rest(name)
+                replicas.end(name, kills=name == "n2")
                 assert not (library is old and name == "n1") or list(tmp_path.glob("n1/wal/snapshot-*"))
-    assert not [
-        word for word in ("malformed", "fenced", "divergence") if word in (tmp_path / "log").read_text()
-    ]
+                replicas.start(name)
+                replicas.ask(name, "load")
+        for name in replicas.members:
+            replicas.rest(name)
+        replicas.check()
+    log = (tmp_path / "log").read_text()
+    assert not [word for word in ("malformed", "fenced", "divergence", "replay_differs") if word in log]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("habit", "size"), [("default of the host", 3), ("list of a set", 1), ("timestamp", 1)]
+)
+def test_a_directory_that_release_7_has_fenced_wrongly_serves_again(tmp_path, habit, size):
+    with Processes(
+        tmp_path, [habit], library=unpack_program(tmp_path / "old", "0.7.0"), size=size
+    ) as replicas:
+
+        def is_fenced_by_a_crash():
+            replicas.place()
+            replicas.end(kills=True)
+            replicas.start()
+            return any("Fenced" in str(replicas.ask(name, "count")) for name in replicas.members)
+
+        # That release takes a fingerprint only when it has time.
+        assert any(is_fenced_by_a_crash() for _ in range(10))
+        replicas.end()
+        replicas.library = ROOT
+        replicas.start()
+        replicas.place()
+        replicas.check()

@@ -1,4 +1,4 @@
-"""This release and the real release 0.6 read the values of each other, and format 2 keeps its meaning."""
+"""This release and the real earlier ones read the values of each other, and format 2 keeps its meaning."""
 
 import os
 import subprocess
@@ -10,7 +10,7 @@ import pytest
 
 from raft import Outdated
 from tests.golden.catalog import HERE
-from tests.golden.releases import unpack_program
+from tests.golden.releases import UPGRADABLE, unpack_program
 from tests.raft.replicated.programs import Program
 
 SOURCE = """
@@ -60,9 +60,14 @@ def drawn(rng):
     return expression
 
 
+@pytest.fixture(scope="module", params=UPGRADABLE)
+def version(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    folder = unpack_program(tmp_path_factory.mktemp("release"), "0.6.0")
+def released(tmp_path_factory, version):
+    folder = unpack_program(tmp_path_factory.mktemp("release"), version)
 
     def run(*tasks):
         rows = []
@@ -84,12 +89,12 @@ def released(tmp_path_factory):
 
 
 @pytest.mark.full
-def test_each_release_reads_the_drawn_values_of_the_other(released):
+def test_each_release_reads_the_drawn_values_of_the_other(released, version):
     expressions = [drawn(Random(seed)) for seed in range(60)]
     answers = released(*((SOURCE, each) for each in expressions))
     for expression, (copies, body, snapshot) in zip(expressions, answers, strict=True):
         first = Program(SOURCE).put(expression)
-        assert not body.startswith(b"\xd2")  # so the release has written it
+        assert version != "0.6.0" or not body.startswith(b"\xd2")  # so the release has written it
         others = [Program(SOURCE).apply(body), *(Program(SOURCE).restore(it) for it in (*copies, snapshot))]
         for other in others:
             assert repr(other.items) == repr([first.value(expression)]), expression

@@ -11,6 +11,7 @@ from raft.guard import journal as journals
 from raft.guard import record as records
 from raft.guard.account import VERSION, Account, account_of
 from raft.guard.journal import Journal
+from raft.guard.peers import Peers
 from raft.guard.record import Fingerprint, Record
 from tests.golden.catalog import HERE
 
@@ -23,7 +24,8 @@ def reopened(path, last_index=1 << 60):
 
 
 def content(journal):
-    return journal.record.since(0), journal.confirmed_index, journal.all_current, journal.skipped_index
+    standing = journal.confirmed_index, journal.all_current, journal.skipped_index
+    return journal.record.since(0), *standing, journal.is_split, journal.is_copy
 
 
 def change(journal, rng):
@@ -33,8 +35,11 @@ def change(journal, rng):
         journal.put(first_index, rng.randbytes(4 * rng.randrange(9)))
     elif luck < 0.65:
         journal.skip_from(rng.randrange(3))
+    elif luck < 0.7:
+        journal.distrust(is_split=rng.random() < 0.2, is_copy=rng.random() < 0.2)
     elif luck < 0.9:
-        journal.keep(Fingerprint(last_index, frozenset(rng.sample("abc", 2)), rng.getrandbits(64)))
+        seen = Fingerprint(last_index, frozenset(rng.sample("abc", rng.randrange(3))), rng.getrandbits(64))
+        journal.keep(seen, is_agreed=rng.random() < 0.5)
     else:
         journal.note(last_index, all_current=rng.random() < 0.3)
     journal.write()
@@ -77,15 +82,32 @@ def test_a_full_disk_is_logged_once_and_the_file_is_whole_afterwards(tmp_path, m
     assert reopened(tmp_path, last_index=1).record.marks == b"mark"
 
 
-def test_format_1_keeps_its_meaning(tmp_path):
-    (tmp_path / "outcomes").write_bytes((HERE / "outcomes-1.bin").read_bytes())
-    fingerprint = Fingerprint(6, frozenset({"self.a", "Box.b"}), 2**64 - 1)
-    assert content(reopened(tmp_path)) == (Record(5, bytearray(b"fivesix."), fingerprint), 5, True, 6)
+SEEN = Fingerprint(6, frozenset({"self.a", "Box.b"}), 2**64 - 1)
+RECORDS = {
+    1: Record(7, bytearray(), SEEN),  # its marks have another meaning
+    2: Record(5, bytearray(b"fivesix."), SEEN, Fingerprint(5, frozenset({"self.a"}), 1)),
+}
+
+
+@pytest.mark.parametrize("number", RECORDS)
+def test_each_format_keeps_its_meaning(tmp_path, number):
+    (tmp_path / "outcomes").write_bytes((HERE / f"outcomes-{number}.bin").read_bytes())
+    assert content(reopened(tmp_path)) == (RECORDS[number], 5, True, 6, False, False)
+
+
+def test_release_7_is_told_only_an_agreed_fingerprint_and_the_mark_that_it_doubts():
+    sent, question = [], Account(frozenset(), 5, 0, Record(), is_old=True)
+    peers = Peers(lambda: question, lambda _, report: sent.append(report))
+    peers.answer("n2", question, RECORDS[2])
+    peers.answer("n2", question._replace(doubted_index=5), RECORDS[2])
+    assert {each.version for each in sent} == {VERSION}
+    told = [Record(7, bytearray(), RECORDS[2].agreed), Record(5, bytearray(b"five"), RECORDS[2].agreed)]
+    assert [account_of(each).record for each in sent] == told
 
 
 def test_an_account_arrives_equal_and_no_change_of_it_raises():
     rng, places = Random(1), frozenset({"self.a b", "Box.c"})
-    account = Account(places, 3, 4, Record(2, bytearray(b"mark"), Fingerprint(2, frozenset(), 2**64 - 1)))
+    account = Account(places, 3, 4, RECORDS[2])
     data = account.report().pairs
     assert account_of(account.report()) == account
     found = []

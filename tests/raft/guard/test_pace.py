@@ -5,7 +5,7 @@ import decimal
 import pytest
 
 from raft import Rehearsal, Replicated, command, query
-from raft.guard.snapshot_pace import REPLAY_SECONDS
+from raft.guard.pace import REPLAY_SECONDS
 from tests.raft.guard.world import World
 
 

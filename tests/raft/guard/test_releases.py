@@ -99,6 +99,7 @@ class Life:
 
     def change_all_after_a_crash(self):
         self.call(*NAMES)
+        self.expect_all()  # a state that only one replica has had is no reason to refuse
         self.end(*NAMES, how="crash")
         before, wrong = dict(self.programs), self.right.edited(self.rng, CHANGING)
         for name in NAMES:

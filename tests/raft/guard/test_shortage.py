@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raft import Expired, OutcomeUnknown, Replicated, command, query
-from raft.guard.snapshot_pace import SnapshotPace
+from raft.guard.pace import SnapshotPace
 from raft.replicated.machine import ObjectMachine
 from tests.raft.guard.world import NAMES, REFUSES, World
 
@@ -95,7 +95,7 @@ def test_a_replica_with_more_memory_than_the_quorum_had_is_told_so(tmp_path):
 def test_a_replica_in_doubt_answers_nothing_and_raises_an_alarm(world, caplog):
     world.restart("n1", program=Small)
     world.states()
-    world.replicas["n1"]._system._by_name["applier"].actor._hear_account = lambda *_: None
+    world.replicas["n1"]._system._by_name["applier"].actor._peers.hear = lambda *_: None
     world.at("n2").open(100)
     world.run(1)
     with pytest.raises(Expired):

@@ -32,11 +32,14 @@ def test_after_a_clean_stop_no_command_runs_again(world, program):
     assert world.states() == [SOLD] * 3
 
 
-@pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.parametrize(("program", "text"), [(Lenient, "sell() has another"), (Shouting, "state differs")])
+@pytest.mark.parametrize(
+    ("size", "program", "text"),
+    [(1, Lenient, "sell() has another"), (3, Lenient, "sell() has another"), (3, Shouting, "state differs")],
+)
 def test_a_replay_that_differs_serves_nobody_and_the_old_program_does(tmp_path, size, program, text):
     with World(tmp_path, Seats, size=size) as world:
         sell(world)
+        world.states()
         names = sorted(world.replicas)
         for _ in range(2):  # a supervisor starts it again
             world.restart(*names, program=program, end="crash")

@@ -71,7 +71,6 @@ def test_drawn_edits_fence_nobody_and_roll_back_until_they_are_used(seed):
             rng.choice(programs).restore(rng.choice(programs).snapshot(), rng.choice([3, 999]))
             assert old.fingerprint(new) == new.fingerprint(old), sources
             assert old.items[-1].item == new.items[-1].item == old.value(item)
-            assert old.machine.values.mark(old.items) == new.machine.values.mark(new.items), sources
         assert [each.id for each in old.items] == list(range(6)) and list(vars(old.machine.state)) == [
             "items"
         ]
@@ -160,10 +159,22 @@ def test_a_fingerprint_has_types_fields_and_attributes_that_no_init_sets():
     assert {"self.items", "Order.note"} <= programs[0].machine.places
 
 
-def test_a_mark_sees_a_value_but_not_that_its_field_has_got_an_empty_default():
-    old, new = Program(order("note: str")), Program(order("note: str = ''"))
-    marks = [it.machine.values.mark(it.value(f"Order({note!r})")) for note in ("", "a") for it in (old, new)]
-    assert marks[0] == marks[1] != marks[2] == marks[3]
+@pytest.mark.parametrize("default", ["Field(default=False)", "Field(default_factory=list)"])
+def test_a_description_of_a_default_is_refused_by_name_and_a_plain_default_serves(default):
+    head = "from pydantic import Field\nfrom pydantic.dataclasses import dataclass\n"
+    source = head + "@dataclass\nclass User:\n name: str = Field(min_length=1)\n"
+    old = Program(source).put("User('ann')")
+    for read, data in ((Program.restore, old.snapshot()), (Program.apply, old.call("User('ann')"))):
+        with pytest.raises(Outdated, match=r"User\.is_admin that is a plain value"):
+            read(Program(f"{source} is_admin: object = {default}"), data)
+        assert read(Program(f"{source} is_admin: bool = False"), data).items[0].is_admin is False
+
+
+def test_a_field_whose_factory_names_a_constant_is_unused():
+    field = "errors: deque = field(default_factory=lambda: deque(maxlen=KEPT))"
+    new = Program("KEPT = 10\n" + order("id: int", field)).put("Order(1)")
+    old = Program(order("id: int")).restore(new.snapshot()).apply(new.call("Order(2)"))
+    assert [each.id for each in old.items] == [1, 2]
 
 
 def test_a_name_in_stored_types_keeps_the_places_and_the_bytes():

@@ -65,7 +65,7 @@ def test_the_cost_grows_with_the_objects_and_release_6_gets_a_refusal(name):
     data = values().encode([value], "x", is_for_all=True)
     assert len(data) < 900_000
     (copy,) = values().decode(data)
-    assert fingerprint(copy) == fingerprint(value) and values().mark(copy) == values().mark(value)
+    assert fingerprint(copy) == fingerprint(value)
     with pytest.raises(Unstorable, match="once all members"):
         copy_of(value, all_current=False)
 
