@@ -21,6 +21,8 @@ HELM   ?= $(VENV)/helm/bin/helm
 # One for each core. Beyond eight, the tests gain little and need much memory.
 WORKERS ?= $(shell $(PYTHON) -c 'import os; cores = getattr(os, "sched_getaffinity", lambda _: range(os.cpu_count())); \
   print(min(len(cores(0)), 8))')
+# The arguments that select the tests of `make test`. Without any, it runs those of `make full`, too.
+TESTS  := -m "not full"
 SEEDS  ?= 100
 FIRST  ?= 1
 SECONDS ?= 30
@@ -59,7 +61,7 @@ run: $(VENV)/.run
 	@$(BIN)/honcho start & trap 'wait; exit 0' INT; trap 'kill $$!; wait; exit 0' TERM; wait $$!
 
 test: lint types
-	$(BIN)/python -m pytest -n $(WORKERS) -m "not full"
+	$(BIN)/python -m pytest -n $(WORKERS) $(TESTS)
 
 full: $(VENV)/.test docs
 	$(BIN)/python -m pytest -n $(WORKERS) -m full
