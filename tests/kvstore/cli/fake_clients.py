@@ -223,6 +223,9 @@ class FakeClient:
             yield RangeResult(at, len(found), more, page)
             self._cluster.before_page()
 
+    def usage(self, path: bytes, **_: object) -> Any:
+        return SimpleNamespace(keys=0, size_bytes=0, children=[])
+
     def txn(self) -> FakeTransaction:
         return FakeTransaction(self)
 
