@@ -179,7 +179,6 @@ def import_file(
     FILE is UTF-8, or has a byte order mark. In JSON, comments and a comma after the last item are ignored. In
     YAML, booleans are stored as true or false, also yes, no, on and off. Other values are stored as they are
     written: 1.10, 0644. Names in .env and .properties files are stored whole, such as a.b.
-
     A key holds only text. The command names each value that will have another type in an export.
 
     A list in FILE shortens a stored list whose items were written together. Other keys stay. A value

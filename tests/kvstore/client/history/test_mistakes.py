@@ -65,8 +65,8 @@ class Story:
         elif self.kind == "replace":
             wanted = dict.fromkeys([*self.chance.sample(KEYS, 5), b"/app/new"], b"wrong")
             how = Storing("/app", replace=True)
-            changes = changes_of(self.client, Contents([*wanted.items()]), how)
-            writing.Writer(self.client, changes, how).write(lambda stored: None)
+            changes = changes_of(Paced(self.client, 30), Contents([*wanted.items()]), how)
+            writing.Writer(Paced(self.client, 30), changes, how).write(lambda stored: None)
         else:
             self.client.put(self.chance.choice(KEYS), self.chance.choice(("good", "wrong")), ttl_seconds=600)
 
