@@ -13,6 +13,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.cli.transfer import writing
 from kvstore.cli.transfer.changes import Contents, Storing, changes_of
+from kvstore.cli.transfer.paced import Paced
 from kvstore.client import Client
 from kvstore.client.history import undo
 from kvstore.client.ops.call import each_call

@@ -7,6 +7,7 @@ import pytest
 from kvstore import protocol
 from kvstore.cli.transfer import writing
 from kvstore.cli.transfer.changes import Contents, Storing, changes_of
+from kvstore.cli.transfer.paced import Paced
 from kvstore.client import Client
 from kvstore.client.history import undo
 from kvstore.client.history.reach import why_short_lived
@@ -32,7 +33,9 @@ def client(monkeypatch):
 
 def replace_with_nothing(client, message):
     how = Storing("/app", replace=True, message=message)
-    writing.Writer(client, changes_of(client, Contents([]), how), how).write(lambda stored: None)
+    writing.Writer(Paced(client, 30), changes_of(Paced(client, 30), Contents([]), how), how).write(
+        lambda stored: None
+    )
 
 
 COMMANDS = {
