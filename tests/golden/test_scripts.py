@@ -1,19 +1,23 @@
 """Users' scripts of earlier releases pass on this version, twice in a row."""
 
-import shutil
+import sys
+from pathlib import Path
 
 import pytest
 
 from tests.golden.run_scripts import SCRIPTS, Machine, must_pass
 from tests.project.tree import ROOT
 
+needs_etcd = pytest.mark.skipif(
+    not Path(sys.executable).with_name("etcd").exists(), reason="pip has etcd only for Linux on x86-64"
+)
+CASES = [pytest.param(each, marks=[needs_etcd] if "$ETCD" in each.read_text() else []) for each in SCRIPTS]
+
 
 @pytest.mark.full
-@pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.name)
+@pytest.mark.parametrize("script", CASES, ids=lambda path: path.name)
 def test_a_script_passes_twice(script, tmp_path):
     with Machine(tmp_path, ROOT, is_patient=True) as machine:
-        if "$ETCD" in script.read_text() and not shutil.which("etcd", path=machine.environment["PATH"]):
-            pytest.skip("the extra `test` brings etcd only on Linux with x86-64")
         failure = machine.failure_of(script)
     assert not failure, failure
 
