@@ -2,7 +2,10 @@
 
 `python -m bench.replicated`. Threads of one process set keys of a dictionary to 100 bytes, and each waits for
 its answer. The products take turns, and the figures are medians. PySyncObj never syncs its journal, so here
-it does before it sends. Of its two fastest settings, the better one counts.
+it does before it sends. It runs with its two fastest settings.
+
+`--beside FOLDER…` measures other releases in place of PySyncObj. Each folder has the packages of one.
+Half of the rows are of a command that takes and returns a dataclass.
 
 `--state` measures the class alone: the processor time of a command as the state grows, and the elections
 while 200 MB are saved and sent to a replica that was away.
@@ -16,6 +19,7 @@ from __future__ import annotations
 import argparse
 import logging
 import multiprocessing
+import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
@@ -33,7 +37,8 @@ from typing import Any
 
 from bench.harness import data_directory, end_orderly
 from kvstore.testing.ports import free_ports
-from raft import ReplicaSettings, Replicated, command, query, replicate
+from raft.replica import ReplicaSettings
+from raft.replicated import Replicated, command, query, replicate
 
 RIVALS: dict[str, dict[str, object]] = {
     "unbatched": {"appendEntriesUseBatch": False},
@@ -62,6 +67,11 @@ class Table(Replicated):
         self.items[key] = value
 
     @command
+    def keep(self, key: int, hold: Hold) -> Hold:
+        self.holds[key] = hold
+        return hold
+
+    @command
     def grow(self, count: int) -> int:
         self.items.update({key: f"{key:0100}" for key in range(len(self.items), len(self.items) + count)})
         return len(self.items)
@@ -84,12 +94,12 @@ _functions: dict[str, Callable[..., Any]] = {}  # of the replica in this process
 
 def _start_assent(ports: list[int], own: int, path: Path, *, forks: bool = False) -> None:
     members = {f"n{port}": f"tcp://127.0.0.1:{port}" for port in ports}
-    settings = ReplicaSettings(forks=forks)
+    settings = ReplicaSettings(forks=True) if forks else None  # release 0.6 has no such setting
     table = replicate(
         Table(), f"n{own}", members=members, storage=path, timeout_seconds=WAIT_SECONDS, settings=settings
     )
     replica = table.replica
-    _functions.update(put=table.put, grow=table.grow, size=table.size, stop=replica.stop)
+    _functions.update(put=table.put, keep=table.keep, grow=table.grow, size=table.size, stop=replica.stop)
     _functions.update(leads=lambda: replica.is_leader, term=lambda: replica.term)
     _functions.update(snapshot=lambda: replica.wait_for(replica.take_snapshot()))
     _functions.update(hold=table.hold, begin_snapshot=replica.take_snapshot)
@@ -120,11 +130,13 @@ def _start_rival(kind: str, ports: list[int], own: int, path: Path) -> None:
     )
 
 
-def _load(callers: int, seconds: float) -> tuple[int, float]:
+def _load(callers: int, seconds: float, name: str = "put") -> tuple[int, float]:
+    value = "x" * 100 if name == "put" else Hold(1, "ann", ["1A"], datetime.now(UTC), Decimal("9.50"))
+
     def work(caller: int) -> int:
         count = 0
         while time.monotonic() - began < seconds:
-            _functions["put"]((count * callers + caller) % 1000, "x" * 100)
+            _functions[name]((count * callers + caller) % 1000, value)
             count += 1
         return count
 
@@ -159,9 +171,12 @@ def _ask(pool: ProcessPoolExecutor, name: str, *arguments: object) -> Any:
 @contextmanager
 def cluster(kind: str, *, forks: bool = False) -> Iterator[list[Callable[..., Any]]]:
     """Yields a function for each replica, the leader's first, that calls one of its `_functions`."""
-    start = partial(_start_assent, forks=forks) if kind == "Assent" else partial(_start_rival, kind)
+    start = partial(_start_rival, kind) if kind in RIVALS else partial(_start_assent, forks=forks)
     ports, nodes = list(free_ports(3)), []
     with data_directory(None) as directory, ExitStack() as stack:
+        if kind not in ("Assent", *RIVALS):  # a spawned process imports with its parent's path
+            sys.path.insert(0, kind)
+            stack.callback(sys.path.remove, kind)
         for port in ports:
             pool = stack.enter_context(ProcessPoolExecutor(1, multiprocessing.get_context("spawn")))
             pool.submit(start, ports, port, directory / str(port)).result(WAIT_SECONDS)
@@ -172,19 +187,37 @@ def cluster(kind: str, *, forks: bool = False) -> Iterator[list[Callable[..., An
         yield sorted(nodes, key=lambda node: not node("leads"))
 
 
-def compare(rounds: int, seconds: float) -> None:
-    kinds = ["Assent", *(RIVALS if find_spec("pysyncobj") else ())]
-    loads = list(product(("leader", "follower"), (1, 64)))
-    rates: dict[tuple[str, str, int], list[float]] = {}
-    for kind in kinds * rounds:
-        with cluster(kind) as nodes:
-            for role, callers in loads:
-                count, took = nodes[role == "follower"]("load", callers, seconds)
-                rates.setdefault((kind, role, callers), []).append(count / took)
-    for role, callers in loads:
-        own, *others = (round(median(rates[kind, role, callers])) for kind in kinds)
-        beside = f"PySyncObj {others}, ratio {own / max(others):.2f}" if others else "no PySyncObj installed"
-        print(f"{callers:2} callers at a {role:8} {own:6} ops/s, {beside}")
+def compare(rounds: int, seconds: float, releases: list[str]) -> None:
+    kinds = ["Assent", *(releases or (RIVALS if find_spec("pysyncobj") else ()))]
+    loads = list(product(("put", "keep"), ("leader", "follower"), (1, 64)))
+    rows: dict[tuple[str, str, int], dict[str, list[tuple[float, float]]]] = {load: {} for load in loads}
+    for _ in range(rounds):
+        with ExitStack() as stack:
+            # Idle releases cost little, so they take turns within a row. PySyncObj polls, so it runs alone.
+            running = {kind: stack.enter_context(cluster(kind)) for kind in kinds if kind not in RIVALS}
+            for load, kind in product(loads, running):
+                rows[load].setdefault(kind, []).append(_measure(running[kind], load, seconds))
+        for kind in (each for each in kinds if each in RIVALS):
+            with cluster(kind) as nodes:
+                for load in (each for each in loads if each[0] == "put"):
+                    rows[load].setdefault(kind, []).append(_measure(nodes, load, seconds))
+    for (name, role, callers), row in rows.items():
+        print(f"{'text' if name == 'put' else 'dataclass'}, {callers} callers at a {role}")
+        own = median(rate for rate, _ in row["Assent"])
+        for kind, figures in row.items():
+            rate, cost = map(median, zip(*figures, strict=True))
+            label = f"PySyncObj, {kind}" if kind in RIVALS else kind
+            print(f"  {rate:6.0f} ops/s, {cost * 1e6:5.0f} µs of processor, ratio {own / rate:.2f}: {label}")
+
+
+def _measure(
+    nodes: list[Callable[..., Any]], load: tuple[str, str, int], seconds: float
+) -> tuple[float, float]:
+    """Returns the commands a second, and the processor time of one at all replicas."""
+    name, role, callers = load
+    before = sum(node("cpu") for node in nodes)
+    count, took = nodes[role == "follower"]("load", callers, seconds, name)
+    return count / took, (sum(node("cpu") for node in nodes) - before) / count
 
 
 def grow(seconds: float) -> None:
@@ -227,14 +260,18 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=2.0)
     parser.add_argument("--state", action="store_true")
     parser.add_argument("--pauses", action="store_true")
+    parser.add_argument("--beside", nargs="+", default=[], metavar="FOLDER")
     options = parser.parse_args()
+    for folder in options.beside:
+        if not Path(folder, "raft").is_dir() or Path(folder, "bench").exists():
+            parser.error(f"{folder} must have only a release's packages: unpack tests/golden/program-*.zip")
     end_orderly()
     if options.pauses:
         pauses(50 * options.seconds)
     elif options.state:
         grow(options.seconds)
     else:
-        compare(options.rounds, options.seconds)
+        compare(options.rounds, options.seconds, options.beside)
 
 
 if __name__ == "__main__":

@@ -84,10 +84,10 @@ class Reader:
         spare = self._read_spare()
         if lost := self._dropped - spare:
             raise Outdated(f"the field {min(lost)}")
-        shared = {each.removeprefix(SHARED) for each in spare if each.startswith(SHARED)}
-        if loosened := shared & self._loosened:  # each holder would get a copy, but not at each replica
-            raise Outdated(f"the type {min(loosened)!r} as a frozen one, whose values are shared")
-        self.shared = {own.tag for tag in shared if (own := self._plans.get(tag, (None,))[0])}
+        if shared := spare and {each.removeprefix(SHARED) for each in spare if each.startswith(SHARED)}:
+            if loosened := shared & self._loosened:  # each holder would get a copy, but not at each replica
+                raise Outdated(f"the type {min(loosened)!r} as a frozen one, whose values are shared")
+            self.shared = {own.tag for tag in shared if (own := self._plans.get(tag, (None,))[0])}
         if self._unset:
             self._run_setters()
         if self._late:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from datetime import datetime, time
+from datetime import UTC, datetime, time
 from decimal import Decimal
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -42,6 +42,7 @@ SMALL_WASTE_BYTES: Final = STEP_BYTES
 TOLERABLE_WASTE_BYTES: Final = 128 << 20
 _FEW_VALUES: Final = 8
 _BATCH_VALUES: Final = 256
+_USUAL_ZONE: Final = UTC, (16, (15, 0, 0, 0))  # with the tags of timezone and timedelta
 _NEVER: Final = 1 << 62
 
 
@@ -84,7 +85,7 @@ class Writer:
         self._early: set[int] = set()  # known ahead of their first occurrence
         self._repeats: dict[int, int] = {}  # further holders of a mutable value
         self._defaults: dict[int, tuple[int, Own, str]] = {}  # the holder of a mutable default
-        self._zone: tuple[Any, Any] = (None, None)  # the last one, and its array
+        self._zone: tuple[Any, Any] = _USUAL_ZONE  # the last one, and its array
         self._out: list[Any] = []  # of this step
         self._cost = self._mutables = self._levels = self._defined = 0
         self._pack = msgpack.Packer(unicode_errors="surrogatepass").pack
