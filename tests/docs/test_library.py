@@ -48,6 +48,29 @@ def test_the_page_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None
     tests = re.findall(r"^def (test_\w+)", code, re.MULTILINE)
     (tmp_path / "run.py").write_text("import seats\n" + "".join(f"print(seats.{name}())\n" for name in tests))
     assert run(tmp_path / "run.py") == "None\nNone\n"
+    (tmp_path / "counter.py").write_text(NEW_COUNTER)  # its rehearsal catches a release without a switch
+    assert run(tmp_path / "counter.py") == ""
+
+
+NEW_COUNTER = """
+from seats import *
+from raft.rehearsal import NotDeterministic
+
+class Counting(Seats1):
+    def __init__(self):
+        super().__init__()
+        self.revenue = 0
+
+    @command
+    def sell(self, seat, buyer):
+        super().sell(seat, buyer)
+        self.revenue += 10
+
+world = Rehearsal(Seats1, seed=1)
+world.at("n1").sell("1A", "Ann")
+with pytest.raises(NotDeterministic, match="self.revenue"):
+    roll_out(world, Counting)
+"""
 
 
 def typed_into_three_processes(directory: Path, line: str) -> list[str]:

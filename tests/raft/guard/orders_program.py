@@ -3,6 +3,7 @@
 Its arguments are its name, the members and the habits, as JSON. It answers each line with a line of JSON.
 """
 
+import itertools
 import json
 import sys
 import threading
@@ -49,10 +50,10 @@ class Orders(Replicated):
 
 
 def serve(orders):
-    is_over, outcomes = threading.Event(), []
+    is_over, outcomes, numbers = threading.Event(), [], itertools.count()
 
     def place():
-        orders.place(Order(set("abcdefgh")))
+        orders.place(Order({NAME, str(next(numbers))}))  # of two orders of a set, one has a majority
 
     def load():
         while not is_over.wait(0.02):
