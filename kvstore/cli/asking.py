@@ -63,7 +63,7 @@ def _typed_answer() -> bytes | None:
             if os.tcgetpgrp(terminal) != os.getpgrp():  # a read would stop a job in the background
                 return None
         waiting_bytes = int.from_bytes(fcntl.ioctl(terminal, termios.FIONREAD, bytes(4)), sys.byteorder)
-        if 0 < waiting_bytes <= len(b"yes\r\n") and (line := os.read(terminal, waiting_bytes)):
+        if 0 < waiting_bytes <= len(b"yes\n") and (line := os.read(terminal, waiting_bytes)):
             return line.strip().lower()
     return None
 

@@ -61,12 +61,30 @@ class FileList:
         # Any record 0 was written together with itself, so that alone proves nothing.
         others = writes.of(each for at, item in self.stored.items() if at for each in item)
         imported = writes.of(each for each in self.stored[0] if each.mod_revision in writes.imports)
-        of_first = writes.of(self.stored[0]) & others | imported
-        return [
-            each
-            for each in self.surplus()
-            if any(at in of_file or at in of_first for at in writes.of([each]))
-        ]
+        of_first = writes.of(self.stored[0]) & others
+        if (others - of_first).isdisjoint(writes.imports):  # or else each record has a file of its own
+            of_first |= imported
+        surplus = self.surplus()
+        going = {
+            each.key for each in surplus if any(at in of_file or at in of_first for at in writes.of([each]))
+        }
+        going -= self._of_records(going, writes)
+        return [each for each in surplus if each.key in going]
+
+    def _of_records(self, going: Container[bytes], writes: Writes) -> set[bytes]:
+        """A program may write a record together with a counter, or with a field of record 0.
+
+        Whoever writes a list writes whole items, and also the items before them.
+        """
+        kept: set[bytes] = set()
+        follows_record = False
+        for at in sorted(self.stored.keys() - self.wanted.keys()):
+            item = [each for each in self.stored[at] if not each.lease]
+            foreign = {each.create_revision for each in item if each.key not in going}
+            doubtful = [each for each in item if follows_record or each.create_revision in foreign]
+            kept.update(each.key for each in doubtful if each.mod_revision not in writes.imports)
+            follows_record |= 0 < len(doubtful) == len(item)
+        return kept
 
     def inherited(self, staying: Container[bytes]) -> list[bytes]:
         """Returns those of the staying keys that would become fields of a changed item."""

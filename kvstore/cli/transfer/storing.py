@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from kvstore.cli import output
@@ -43,7 +44,7 @@ def store(invocation: Invocation, contents: Contents, how: Storing) -> None:
 
     with invocation.client() as client:
         paced = Paced(client, invocation.timeout_seconds)
-        changes = _compared(paced, contents, how)
+        changes = _within_rights(paced, _compared(paced, contents, how))
         writer = Writer(paced, changes, how)
         confirm_size(client, ((key, changes.before(key)) for key in writer.written_keys()), yes=how.yes)
         progress = Count(len(changes.puts))
@@ -104,6 +105,24 @@ def _changes(paced: Paced, contents: Contents, how: Storing, *, must_read: bool)
         return _changes(paced, Contents(contents.items), how, must_read=must_read)
     output.say("you may not read all keys of the file, so the import cannot spare those that have a lease")
     return Changes(dict(contents.items), [], {}, {})
+
+
+def _within_rights(paced: Paced, changes: Changes) -> Changes:
+    """A right to the keys below a path does not cover the placeholder at that path."""
+    from kvstore.client.history.checks import rights_steps
+
+    with suppress(PermissionDenied):
+        if changes.filled:
+            paced.run(partial(rights_steps, sorted(changes.filled)))
+        return changes
+    staying = set()
+    for key in sorted(changes.filled):
+        try:
+            paced.run(partial(rights_steps, [key]))
+        except PermissionDenied:
+            staying.add(key)
+            output.say(f"{os.fsdecode(key)} stays: you may not delete this placeholder")
+    return changes._replace(deletes=[key for key in changes.deletes if key not in staying])
 
 
 def _warn_of_former_lists(paced: Paced, contents: Contents, how: Storing) -> None:

@@ -8,6 +8,7 @@ passed from one item to another.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -110,15 +111,20 @@ def _would_mix(
         return False
     later: dict[bytes, set[int]] = {}  # by item, the revisions of the newer fields that would stay
     constant = set()  # the items that have a field as it was
+    named = set()  # those among them in which it is unique, as a name is
+    counts = Counter((_split(prefix, each.key)[1], each.value) for each in then)
     for record in now:
-        item = _split(prefix, record.key)[0]
+        item, field = _split(prefix, record.key)
         if is_same(record, earlier.get(record.key)):
             constant.add(item)
+            if counts[field, record.value] == 1:
+                named.add(item)
         elif record.key not in written and not record.lease:
             later.setdefault(item, set()).add(record.mod_revision)
     for key, present, restored, *_ in wanted:
         if restored and (item := _split(prefix, key)[0]) in later:
             is_rewritten = present is not None and present.mod_revision in later[item]
-            if has_moved or is_rewritten or (was_import and (present is None or item not in constant)):
+            is_moved = has_moved and (was_import or item not in named)
+            if is_moved or is_rewritten or (was_import and (present is None or item not in constant)):
                 return True
     return False

@@ -41,8 +41,9 @@ def test_a_person_declines(type_in, text):
         asking.count_down()
 
 
-def test_the_next_line_of_a_script_stays_unread(type_in):
-    terminal = type_in(b"nginx -s reload\n")
+@pytest.mark.parametrize("line", ["nginx -s reload\n", "exit\n"])
+def test_the_next_line_of_a_script_stays_unread(type_in, line):
+    terminal = type_in(line.encode())
     asking.count_down()
     os.set_blocking(terminal.fileno(), False)
-    assert terminal.readline() == "nginx -s reload\n"
+    assert terminal.readline() == line

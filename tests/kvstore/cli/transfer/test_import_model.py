@@ -306,6 +306,47 @@ def test_records_stay_until_lists_are_replaced(store, transactions):
     assert exported(store) == {"a": 1, "l": []}
 
 
+def put_together(store, values):
+    puts = [Operation.put(f"/p/{name}", value) for name, value in values.items()]
+    return store.client.txn().then(*puts).commit().revision
+
+
+@pytest.mark.parametrize(
+    "transactions",
+    [["l/0 next", "l/1 next", "l/2 next"], ["l/0/name l/0/sum", "l/1/name l/1/sum", "l/0/sum l/1/sum"]],
+)
+def test_records_stay_despite_a_counter_or_a_transfer(store, transactions):
+    store.take({"next": "v", "l": []})
+    for names in transactions:
+        put_together(store, dict.fromkeys(names.split(), "v"))
+    before = store.state()
+    assert (store.take({"next": "v", "l": []}).exit_code, store.state()) == (0, before)
+
+
+def test_records_stay_despite_an_import_of_each(real):
+    for number in range(2):
+        real.take(BOB, "--prefix", f"/p/l/{number}")
+    real.take({"l": []})
+    assert real.state().keys() == {"/p/l", "/p/l/0/name", "/p/l/1/name"}
+
+
+def test_a_placeholder_stays_despite_its_file_if_the_user_may_not_delete_it(store, monkeypatch):
+    def refuse(_keys):
+        raise PermissionDenied("web may not write it")
+
+    store.client.put("/p", "{}")
+    monkeypatch.setattr("kvstore.client.history.checks.rights_steps", refuse)
+    assert "/p stays" in store.take(BOB).stderr and store.state().keys() == {"/p", "/p/name"}
+
+
+def test_records_are_undone_despite_swapped_values(real):
+    put_together(real, {"0/name": "bob", "0/state": "up", "1/name": "guest", "1/state": "down"})
+    revision = put_together(real, {"0/state": "down", "1/state": "up"})
+    real.client.put("/p/0/load", "5")
+    real.run("undo", str(revision), "--yes")
+    assert exported(real) == [BOB | {"state": "up", "load": 5}, GUEST | {"state": "down"}]
+
+
 def test_only_a_changed_item_is_refused_a_foreign_field(store):
     store.take({"l": [BOB]})
     store.client.put("/p/l/0/admin", "true")
