@@ -2,6 +2,7 @@
 
 A file system needs tens of milliseconds to free a large file in one call. So the name is deleted at once, and
 the space is freed in steps through an open descriptor. If the process ends, the system frees the rest.
+A file that a hard link or a running copy may still reach is only closed, and so stays whole.
 
 After a loss of power, a file system may have kept any of the name changes that were not synced. So a name is
 deleted only when the deletion of the one before is durable. A log is released from its beginning on, and its
@@ -70,7 +71,12 @@ class DeferredDeletion:
         if not self._files:
             return False
         disk, files = self._disk, self._disk.files
-        path, descriptor, left_bytes = self._files.pop()
+        path, descriptor, left_bytes = self._files[-1]
+        is_private = disk.call(path, files.is_private, descriptor)
+        self._files.pop()
+        if not is_private:
+            files.close_in_background(descriptor)
+            return True
         left_bytes = (left_bytes - 1) // STEP_BYTES * STEP_BYTES  # a cut within a block would read that block
         self._files.append((path, descriptor, left_bytes))
         disk.call(path, files.truncate, descriptor, left_bytes)

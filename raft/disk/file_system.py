@@ -9,7 +9,10 @@ import errno
 import fcntl
 import os
 import resource
+import signal
+import threading
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol, TypeVar, TypeVarTuple
 
@@ -68,6 +71,15 @@ class Files(Protocol):
         """Open an existing file to read and write."""
 
     def close(self, descriptor: Descriptor) -> None: ...
+
+    def close_in_background(self, descriptor: Descriptor) -> None:
+        """Close a deleted file, without waiting until the system has freed its space."""
+
+    def is_private(self, descriptor: Descriptor) -> bool:
+        """Whether the file certainly has no name and no other descriptor, in any process."""
+
+    def is_sparse(self, path: Path) -> bool:
+        """Whether most of the file takes no room on the disk."""
 
     def read(self, path: Path) -> bytes:
         """Return the whole file."""
@@ -146,6 +158,34 @@ class OsFiles:
 
     def close(self, descriptor: Descriptor) -> None:
         os.close(descriptor)
+
+    def close_in_background(self, descriptor: Descriptor) -> None:
+        def close() -> None:
+            with suppress(OSError):  # nobody needs the content
+                self.close(descriptor)
+
+        try:
+            threading.Thread(target=close, name="assent-delete", daemon=True).start()
+        except RuntimeError:  # no memory for a thread
+            close()
+
+    def is_private(self, descriptor: Descriptor) -> bool:
+        if not hasattr(fcntl, "F_SETLEASE") or os.fstat(descriptor).st_nlink:
+            return False
+        try:
+            # Linux grants this lease only to a file's sole user. The default signal for a broken lease would
+            # end the process.
+            fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
+            fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+        except OSError:
+            return False
+        return True
+
+    def is_sparse(self, path: Path) -> bool:
+        name, directory = self._locate(path)
+        found = os.stat(name, dir_fd=directory)
+        return found.st_blocks * 512 < found.st_size // 2
 
     def read(self, path: Path) -> bytes:
         descriptor = self._open(path, os.O_RDONLY)

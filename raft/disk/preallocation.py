@@ -34,12 +34,13 @@ class Reserve:
         self.is_whole = False  # the file is there under its name, and durable
 
     def load(self) -> None:
-        """Find the reserve at a start. Delete one that was taken and did not become a segment."""
+        """Find the reserve at a start. Delete one that is sparse, or was taken and did not become a segment."""
         disk, path = self._disk, self._directory / RESERVE_NAME
         if RESERVE_NAME not in disk.call(self._directory, disk.files.list_directory, self._directory):
             return
         content = disk.call(path, disk.files.read, path)
-        if len(content) >= self._slice_bytes and content.count(0) == len(content):
+        is_unused = len(content) >= self._slice_bytes and content.count(0) == len(content)
+        if is_unused and not disk.call(path, disk.files.is_sparse, path):
             self.is_whole, self._filled = True, len(content)
         else:
             disk.call(path, disk.files.unlink, path)
@@ -233,6 +234,10 @@ class Preallocation:
         if self.is_yielding:
             self._lent_bytes = max(self._lent_bytes, self._spare.filled)
             self._spare.discard()
+
+    def spare_bytes(self) -> int:
+        """The room that yield_room() leaves to a snapshot."""
+        return max(self._lent_bytes, self._spare.filled)
 
     def owed_bytes(self) -> int:
         """How much of the free room the spare takes back when the snapshot has ended, even if that failed.

@@ -210,6 +210,16 @@ class SimulatedDisk:
         self._step("pread")
         return bytes(self._open[descriptor][1].cached[offset : offset + length_bytes])
 
+    def close_in_background(self, descriptor: int) -> None:
+        self.close(descriptor)
+
+    def is_private(self, descriptor: int) -> bool:
+        users = [*self.names.values(), *(inode for _, inode in self._open.values())]
+        return sum(inode is self._open[descriptor][1] for inode in users) == 1
+
+    def is_sparse(self, path: Path) -> bool:
+        return False
+
     def size_bytes(self, descriptor: int) -> int:
         return len(self._open[descriptor][1].cached)
 
