@@ -334,6 +334,10 @@ class LogDisputed:
     dispute: Dispute
 
 
+# While space is low, SpaceChanged also tells when the free bytes pass this mark. The rest is for deletes.
+LAST_ROOM_BYTES = 16 << 20
+
+
 @dataclass(slots=True)
 class SpaceChanged:
     """replication to gateway: the disk has too little room for a store that grows, or has enough again."""
@@ -351,6 +355,10 @@ class StateSize:
     """
 
     size_bytes: int
+    items: int = 0  # for the gateway: how many keys and leases there are
+    # For replication: the next snapshot has at least the first size, and hardly more than the second.
+    least_bytes: int = 0
+    most_bytes: int = 0
 
 
 @dataclass(slots=True)

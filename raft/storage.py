@@ -301,6 +301,7 @@ class Space(NamedTuple):
     gave_up: bool  # since the last check, something was given up for lack of room
     spent_segments: int = 0  # segments of the log that a new snapshot would free
     is_yielding: bool = False  # see BaseStorage.yield_room: nothing was tried, so nothing was given up
+    spare_bytes: int = 0  # what yield_room() adds to `free_bytes`
 
 
 UNLIMITED: Final = Space(free_bytes=1 << 62, wanted_bytes=0, gave_up=False)

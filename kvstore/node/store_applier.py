@@ -114,7 +114,7 @@ class StoreApplier(ApplierActor):
         self._raft_deadline: float | None = None  # the deadline that raft's applier has set
         self._told_users = 0  # the revision of the users that the gateway was last sent
         self._told_version = 0  # likewise, the cluster version
-        self._told_size_bytes = 0  # in the last StateSize
+        self._told_snapshot_size = StateSize(0)
         self._now_ms = now_ms
         self._judge_again = judge_again
         self._audit = Audit()
@@ -422,9 +422,14 @@ class StoreApplier(ApplierActor):
     def _tell_size(self) -> None:
         store = self._store
         size_bytes = store.stored_bytes if store.mean_record_bytes >= LARGE_RECORD_BYTES else 0
-        if size_bytes != self._told_size_bytes:
-            self._told_size_bytes = size_bytes
-            self.send_local("replication", StateSize(size_bytes))
+        least_bytes, most_bytes = store.snapshot_bounds()
+        size = StateSize(size_bytes, least_bytes=least_bytes, most_bytes=most_bytes)
+        if size != self._told_snapshot_size:
+            self._told_snapshot_size = size
+            self.send_local("replication", size)
+
+    def _items(self) -> int:
+        return self._store.item_count()
 
     def _restorer_of(self, message: IncomingSlice | RestoreSnapshot) -> Restorer:
         """Adds the name of the snapshot's file to the store's errors."""

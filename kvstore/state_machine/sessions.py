@@ -373,6 +373,9 @@ class Sessions:
         self._remembered_bytes += size_bytes
         session.share.remembered_bytes += size_bytes
 
+    def size_bytes(self) -> int:
+        return self._remembered_bytes
+
     def _is_too_much(self, remembered_bytes: int) -> bool:
         """Tells whether this is more than one user may have."""
         return remembered_bytes > self._max_remembered_bytes // 2

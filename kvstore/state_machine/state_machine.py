@@ -64,6 +64,7 @@ from kvstore.state_machine.restore import State, StoreRestorer
 from kvstore.state_machine.rights import UNKNOWN, Rights
 from kvstore.state_machine.sessions import EXPIRED, Sessions
 from kvstore.state_machine.snapshot_format import StateHeader, encode_state
+from kvstore.state_machine.snapshot_size import snapshot_bounds
 from kvstore.state_machine.transactions import (
     Refused,
     Writing,
@@ -582,6 +583,13 @@ class StoreMachine(BaseStateMachine):
         return KeptHistory(
             store.revision, store.oldest_revision, store.history_bytes, store.is_sweeping, pinned
         )
+
+    def item_count(self) -> int:
+        return len(self._store) + len(self.leases)
+
+    def snapshot_bounds(self) -> tuple[int, int]:
+        kept = self.history.kept.paths.values()
+        return snapshot_bounds(self._store, kept, len(self.leases), self._sessions.size_bytes())
 
     def size_bytes(self) -> int:
         """Returns the size that the quota bounds: of all keys and values. The history has its own bounds."""

@@ -111,6 +111,7 @@ class KeptPath:
         self.keys: Any = SortedList()  # those of `rows`
         self.ages: list[tuple[int, int]] = []  # (age, revision): that revision was made before that age
         self.size_bytes = 0
+        self.new_bytes = 0  # of the values that `size_bytes` leaves out, and a snapshot has once more
         self.checksum = 0  # sum of row_sum
         self.pending: Pending | None = None
         self.pinned: list[int] = []  # the revisions that pins need of this path, in order; some may be gone
@@ -130,6 +131,7 @@ class KeptPath:
 
     def _count(self, row: Row, sign: int) -> None:
         self.size_bytes += sign * _size_of(row)
+        self.new_bytes += sign * len(row[AFTER][VALUE])
         self.checksum += sign * row_sum(row)
 
     def change_at(self, revision: int) -> KeptChange | None:

@@ -116,6 +116,7 @@ class Store:
                 else:
                     checksum -= self._large_sums.remove(previous)
                 older_bytes += len(key) + old_bytes + VERSION_OVERHEAD_BYTES
+                self._versions.count += 1
             data_bytes += size_bytes - old_bytes
             if has_quotas:
                 self.quotas.count(key, size_bytes - old_bytes, previous is None)
@@ -200,6 +201,7 @@ class Store:
         self._checksum -= self._large_sums.remove_all(removed)
         self.data_bytes -= keys_bytes + size_bytes
         self._versions.size_bytes += size_bytes + 2 * (keys_bytes + VERSION_OVERHEAD_BYTES * len(removed))
+        self._versions.count += 2 * len(removed)
         if len(removed) > _FEW_KEYS:
             add_keys(self._versions.gone, [record[KEY] for record in removed])
         else:
@@ -425,6 +427,11 @@ class Store:
         """About how much memory a compaction at the current revision would free."""
         return self._versions.size_bytes + _PLACE_BYTES * len(self.history)
 
+    def older_size(self) -> tuple[int, int]:
+        """Returns the number of older versions, and the size of their keys and values."""
+        versions = self._versions
+        return versions.count, versions.size_bytes - VERSION_OVERHEAD_BYTES * versions.count
+
     def sweep(self, limit: int) -> bool:
         """Frees about `limit` compacted versions at most, and none that a frozen view may still read.
 
@@ -480,6 +487,7 @@ class Store:
         store._leased = leased
         versions = store._versions = OlderVersions(records)
         versions.older, versions.gone, versions.size_bytes = older
+        versions.count = sum(map(len, versions.older.values()))
         store._older = versions.older
         store.history = History(store.revision - len(changes) + 1)
         store.history.changes = store._changes = changes

@@ -113,6 +113,7 @@ class OlderVersions:
         self.older: dict[bytes, list[KeyValue]] = {}
         self.gone: Any = SortedList()
         self.size_bytes = 0  # of all in `older`, overhead included
+        self.count = 0  # of all in `older`
 
     def revive(self, key: bytes) -> bytes:
         """Notes that a deleted key is put again. Returns the key object that its older versions share."""
@@ -183,6 +184,7 @@ class OlderVersions:
             count = max(1, count * limit // cost)
             freed_bytes = versions_bytes(older[:count])
         self.size_bytes -= freed_bytes
+        self.count -= count
         if count < len(older):
             del older[:count]
             return cost

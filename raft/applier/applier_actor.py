@@ -109,7 +109,7 @@ class ApplierActor(Actor):
         self._tidy_machine = overridden(machine, BaseStateMachine.tidy)
         self._tidy_at = inf  # before the next tick
         self._size = overridden(machine, BaseStateMachine.size_bytes)
-        self._told_bytes = 0  # the size last reported to the gateway
+        self._told_size = StateSize(0)  # the size last reported to the gateway
         self._told_suspects: list[str] = []  # likewise, the members whose state differs
         self._state_check = StateCheck(
             machine, fence if fence is not None else MemoryFence(), check_every=check_every
@@ -238,12 +238,16 @@ class ApplierActor(Actor):
         self._publish(self._announcer.heartbeats(now))
         self._keep_house(now)
         self._tidy_some()
-        if self._size is not None and (size_bytes := self._size()) != self._told_bytes:
-            self._told_bytes = size_bytes
-            self.send_local("gateway", StateSize(size_bytes))
+        if self._size is not None and (size := StateSize(self._size(), self._items())) != self._told_size:
+            self._told_size = size
+            self.send_local("gateway", size)
         if (suspects := self._state_check.suspects()) != self._told_suspects:
             self._told_suspects = suspects
             self.send_local("gateway", StatesDiffer(suspects))
+
+    def _items(self) -> int:
+        """See StateSize."""
+        return 0
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
         self._publish(self._announcer.subscribed([payload for _, payload in frames]))

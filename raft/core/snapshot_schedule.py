@@ -152,13 +152,6 @@ class Snapshots:
             )
         return self.log_bytes >= least_bytes and self.may_take()
 
-    @property
-    def put_off_bytes(self) -> int:
-        """The growth of the state that a log of the usual length would have put into a snapshot by now."""
-        config = self._core.config
-        beyond_bytes = self.state_bytes - self._newest_bytes() - config.max_log_bytes
-        return max(0, beyond_bytes) if config.log_grows_with_state else 0
-
     def _newest_bytes(self) -> int:
         return 0 if self.newest is None else self.newest.size_bytes
 

@@ -314,7 +314,8 @@ class WriteAheadLog(BaseStorage):
         wanted_bytes = self._segment_bytes + (0 if newest is None else newest.size_bytes)
         gave_up = preallocation.check(free_bytes)
         free_bytes = max(0, free_bytes - preallocation.owed_bytes())
-        return Space(free_bytes, wanted_bytes, gave_up, len(segments) - 1, preallocation.is_yielding)
+        is_yielding, spare_bytes = preallocation.is_yielding, preallocation.spare_bytes()
+        return Space(free_bytes, wanted_bytes, gave_up, len(segments) - 1, is_yielding, spare_bytes)
 
     def read_snapshot(self, index: Index, offset: int, size_bytes: int) -> bytes:
         return self._snapshots.read(index, offset, size_bytes)

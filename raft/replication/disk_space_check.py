@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from raft.actor_messages import SpaceChanged
+from raft.actor_messages import LAST_ROOM_BYTES, SpaceChanged
 from raft.core.raft_config import MEBIBYTE
 from raft.storage import BaseStorage, Space
 
@@ -69,6 +69,7 @@ class DiskSpace:
         # As the last check found them:
         self.free_bytes = 0
         self.spent_segments = 0  # see Space
+        self.spare_bytes = 0  # likewise
         self._log_bytes = 0
         self._growth_bytes = 0  # the log may grow by this before the next check
         self._due_at = 0.0  # of the next check, if the log does not grow by more
@@ -85,15 +86,17 @@ class DiskSpace:
             return 0.0
         return self._due_at
 
-    def check(self, now: float, log_bytes: int, put_off_bytes: int = 0) -> None:
-        """`put_off_bytes` is by how much the next snapshot will be larger than the storage expects."""
+    def check(self, now: float, log_bytes: int, more_bytes: int = 0) -> None:
+        """`more_bytes` is how much more room the next snapshot needs than the newest one takes."""
         self._due_at, self._log_bytes = now + CHECK_SECONDS, log_bytes
         space, threshold = self._storage.check_space(), self._threshold
-        space = space._replace(wanted_bytes=space.wanted_bytes + put_off_bytes)
+        space = space._replace(wanted_bytes=max(0, space.wanted_bytes + more_bytes))
+        has_passed_mark = (self.free_bytes < LAST_ROOM_BYTES) != (space.free_bytes < LAST_ROOM_BYTES)
+        self.spare_bytes = space.spare_bytes
         self.free_bytes, self.spent_segments = space.free_bytes, space.spent_segments
         has_changed = threshold.judge(space)
         self._growth_bytes = max(MIN_GROWTH_BYTES, (space.free_bytes - threshold.wanted_bytes) // 2)
-        if not has_changed:
+        if not (has_changed or (has_passed_mark and threshold.is_low)):
             return
         (log.warning if threshold.is_low else log.info)(
             "space=%s free_bytes=%d wanted_bytes=%d",

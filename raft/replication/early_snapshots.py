@@ -15,7 +15,7 @@ from raft.core.entries import Index
 
 # The pause between two attempts to free space doubles each time: an attempt writes the whole state, and may
 # free nothing, or find no room for itself. The pauses become longer still while less is free than the newest
-# snapshot takes. Then a new one has room only if the state has become smaller, which is not known here.
+# snapshot takes. Then a new one has room only if the state has become smaller, which not every machine tells.
 FIRST_PAUSE_SECONDS: Final = 2.0
 LONGEST_PAUSE_SECONDS: Final = 64.0
 LONGEST_DOUBTFUL_PAUSE_SECONDS: Final = 512.0
@@ -32,11 +32,13 @@ class LowSpacePolicy:
         "_pause_seconds",
         "_too_little_bytes",
         "is_wanted",
+        "least_bytes",
     )
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self.is_wanted = False  # space is low
+        self.least_bytes = 0  # of the next snapshot; 0 if the state machine does not tell
         self._free_bytes = 0  # at the last check
         self._pause_seconds = FIRST_PAUSE_SECONDS  # after the next attempt
         self._not_before = 0.0  # no attempt is made earlier
@@ -68,6 +70,10 @@ class LowSpacePolicy:
         is_new = self._core.delivered_index > snapshots.index
         is_time = self.is_wanted and now >= self._not_before
         return is_time and frees_room and is_new and snapshots.may_take() and not self.is_hopeless()
+
+    def may_fit(self, spare_bytes: int = 0) -> bool:
+        """False if the next snapshot is certain to find no room."""
+        return not self.is_wanted or self.least_bytes <= self._free_bytes + spare_bytes
 
     def is_hopeless(self) -> bool:
         """Whether a snapshot of the same state found no room before, and hardly more is free now."""

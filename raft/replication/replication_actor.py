@@ -288,8 +288,8 @@ class ReplicationActor(Actor):
             snapshots.take_if_due()
         log_bytes, space = self._core.snapshots.log_bytes, self._space
         if now >= space.due_at(log_bytes):
-            space.check(now, log_bytes, self._core.snapshots.put_off_bytes)
-            snapshots.check_room(space.is_low, space.free_bytes, space.spent_segments, now)
+            space.check(now, log_bytes, snapshots.growth_bytes())
+            snapshots.check_room(space.is_low, space.free_bytes, space.spent_segments, now, space.spare_bytes)
         self._drive()
 
     # -- messages from the gateway ---------------------------------------------------------------------
@@ -406,6 +406,7 @@ class ReplicationActor(Actor):
 
     def _note_state_size(self, message: StateSize) -> None:
         self._core.snapshots.state_bytes = message.size_bytes
+        self._snapshot_manager.note_size(message)
 
     def _note_attended(self, message: ApplierAttended) -> None:
         self._commit_delay.set_attended(message.is_attended)

@@ -177,13 +177,16 @@ class SnapshotExports:
             stream.least_index = index
             self.open_waiting()
 
-    def begin_purges(self) -> None:
-        """End the segment for each purge whose entries have reached this log."""
+    def begin_purges(self, *, has_room: bool) -> None:
+        """End the segment for each purge whose entries have reached this log.
+
+        `has_room` is for a snapshot. Without that, each attempt would only leave one more segment."""
         if not self._streams:
             return
         for name, stream in list(self._streams.items()):
             if 0 < stream.purge_from <= self._core.delivered_index:
-                last_index = self._storage.end_segment()
+                is_covered = self._core.snapshots.index >= self._core.last_index
+                last_index = self._storage.end_segment() if has_room or is_covered else None
                 if last_index is None:
                     self._refuse_for_want_of_room(name)
                     continue

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from math import inf
 
+from raft.actor_messages import StateSize
 from raft.core import Core
 from raft.core.entries import Index, NodeId
 from raft.core.messages import InstallSnapshot
@@ -87,6 +88,7 @@ class SnapshotManager:
         self.bodies = StoredBodies(core, storage, self._repair.note_damage)
         self._is_fenced = False  # this node neither takes nor sends snapshots any more
         self._low_space = LowSpacePolicy(core)
+        self._most_bytes = 0  # of the next snapshot, as the last StateSize has it
         self._low_load = LowLoadPolicy()
         self.is_paused = False  # the schedule takes none; clients and a lack of room still do
         self.is_wanted = False  # the applier wants one before the schedule does
@@ -106,9 +108,13 @@ class SnapshotManager:
         if self._is_taking or self._is_fenced or self._waits_for_room:
             return
         snapshots = self._core.snapshots
-        self.exports.begin_purges()
+        has_room = self._low_space.may_fit()
+        self.exports.begin_purges(has_room=has_room)
         self._was_requested = self.exports.wants_snapshot() and snapshots.may_take()
-        if self._was_requested or (
+        if not has_room:
+            if self._was_requested:
+                self.exports.refuse_waiting()
+        elif self._was_requested or (
             (self._is_scheduled(is_load_low) or self._is_repair_due()) and not self._low_space.is_hopeless()
         ):
             self._begin()
@@ -134,7 +140,20 @@ class SnapshotManager:
         self._core.snapshots.note_begun()
         self._send_local("applier", TakeSnapshot())
 
-    def check_room(self, is_low: bool, free_bytes: int, spent_segments: int, now: float) -> None:
+    def note_size(self, size: StateSize) -> None:
+        self._low_space.least_bytes, self._most_bytes = size.least_bytes, size.most_bytes
+
+    def growth_bytes(self) -> int:
+        """How much more room the next snapshot needs than the newest takes. A draft has its part already."""
+        newest = self._core.snapshots.newest
+        taken_bytes = (newest.size_bytes if newest else 0) + (
+            self._written_bytes if self._taking_index else 0
+        )
+        return max(0, self._most_bytes - taken_bytes)
+
+    def check_room(
+        self, is_low: bool, free_bytes: int, spent_segments: int, now: float, spare_bytes: int = 0
+    ) -> None:
         """Call about once a second. Frees disk space while it is low, and retries work that had no room."""
         snapshots, low_space = self._core.snapshots, self._low_space
         self._waits_for_room = False
@@ -149,7 +168,8 @@ class SnapshotManager:
                 self._begin_compaction()  # entries before the newest snapshot can go at once
         is_load_low = self._low_load.lasts(self._core.delivered_index, snapshots.log_bytes, now)
         self.take_if_due(is_load_low=is_load_low)
-        if not (self._is_taking or self._is_fenced) and low_space.is_due(spent_segments, now):
+        may_begin = not (self._is_taking or self._is_fenced) and low_space.may_fit(spare_bytes)
+        if may_begin and low_space.is_due(spent_segments, now):
             low_space.note_begun(now)
             self._storage.yield_room(True)
             self._begin()

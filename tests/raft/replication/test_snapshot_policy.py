@@ -260,13 +260,3 @@ def test_a_log_of_larger_entries_may_be_a_larger_share_of_the_snapshot(entry_byt
     assert snapshots.is_due()
     snapshots.log_bytes -= 1
     assert not snapshots.is_due()
-
-
-@pytest.mark.parametrize(
-    ("grows", "state_bytes", "put_off"), [(True, 3000, 1900), (True, 1100, 0), (False, 3000, 0)]
-)
-def test_the_growth_that_no_snapshot_has_yet_is_known(grows, state_bytes, put_off):
-    core = Bench(interval=FAR).core
-    core.config = replace(core.config, max_log_bytes=100, log_grows_with_state=grows)
-    core.snapshots.newest, core.snapshots.state_bytes = SnapshotMeta(1, 1, b"", 1000, 0), state_bytes
-    assert core.snapshots.put_off_bytes == put_off
