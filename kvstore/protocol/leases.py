@@ -27,6 +27,7 @@ from kvstore.protocol_codes import (
 )
 
 _SIGN: Final = 1 << 63  # a client of etcd may choose a negative id, which is stored without this bit
+MAX_EXEMPT_BYTES: Final = 256  # of the value of a lock's key that a full path or store still takes
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 

@@ -18,7 +18,7 @@ import msgpack
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, VALUE
 from kvstore.protocol.key_paths import below
-from kvstore.protocol.leases import queue_of
+from kvstore.protocol.leases import MAX_EXEMPT_BYTES, queue_of
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol_codes import MAX_QUOTAS, OK, QUOTA_TEXT, SPACE_EXCEEDED, TOO_LARGE
@@ -28,7 +28,6 @@ from kvstore.store.store import Store
 from kvstore.store.versions import records_bytes
 
 COUNTED_KEYS: Final = 8192  # by one command: some milliseconds. The result of a logged command depends on it
-MAX_EXEMPT_BYTES: Final = 256  # of the value of a lock's key
 
 TOO_MANY: Final = error_result(TOO_LARGE, f"there are {MAX_QUOTAS} quotas, and cannot be more")
 

@@ -166,9 +166,10 @@ class Intake:
             self.fair_queue.queue(self._pending.add(part), part, part_bodies)
 
     def _take_write_at_low_space(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
-        """While space is low, propose only writes that do not grow the store, and refuse the others."""
+        """While space is low, propose only claims and writes that do not grow the store."""
         stop_at = now + MAX_DECODE_SECONDS
-        for part, part_bodies, is_allowed in split_frame(frame, bodies, lambda: self._now() > stop_at):
+        parts = split_frame(frame, bodies, lambda: self._now() > stop_at, self._space_alarm.allowance)
+        for part, part_bodies, is_allowed in parts:
             if is_allowed:
                 self._offer(part, part_bodies, now)
             elif is_allowed is None:

@@ -7,6 +7,8 @@ Knows operations, and takes the time as an argument; knows no files, connections
   programs take from a minority stops nothing: the cluster would outlive even the death of those nodes.
 - while this node's store exceeds this node's quota.
 
+Locks and the workers of queues go on within an allowance: see `claims.py`.
+
 Only new writes are refused. A retry of a write that was applied before the alarm still gets its result. The
 gateway decodes bodies only here, and only while the alarm is on.
 """
@@ -20,6 +22,7 @@ from itertools import groupby
 from typing import Final
 
 from kvstore import protocol
+from kvstore.gateway.alarms.claims import Allowance
 from kvstore.gateway.alarms.memory_alarm import MemoryNotice
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.protocol.command_checksum import command_checksum
@@ -28,7 +31,7 @@ from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import user_tag_and_body
 from kvstore.remedies import AlarmCause
 from raft import Configuration
-from raft.actor_messages import StateSize
+from raft.actor_messages import LAST_ROOM_BYTES, StateSize
 
 log = logging.getLogger("assent.space")
 
@@ -61,14 +64,19 @@ class SpaceAlarm:
         self._configuration = Configuration()
         self._notice: SpaceNotice | None = None  # for the other nodes
         self._is_silent = False  # the other nodes get no more news of this node's disk
+        self._exhausted: set[str] = set()  # those of `_low` that have room only for deletes
+        self._allowance = Allowance()
         self.is_on = False
 
     def note(self, node: str, notice: SpaceNotice, now: float) -> None:
         """A member, or this node itself, reports its disk space."""
         if node == self._own_name and not self._is_silent:
             self._notice = notice
+        self._exhausted.discard(node)
         if notice.is_low:
             self._low[node] = now
+            if notice.free_bytes < LAST_ROOM_BYTES:
+                self._exhausted.add(node)
         else:
             self._low.pop(node, None)
         self._update()
@@ -97,6 +105,7 @@ class SpaceAlarm:
     def note_size(self, size: StateSize) -> None:
         """The applier reports the size of the store."""
         self._is_quota_exceeded = 0 < self._quota_bytes < size.size_bytes
+        self._allowance.note_size(size)
         self._update()
 
     def fall_silent(self) -> None:
@@ -114,6 +123,8 @@ class SpaceAlarm:
 
         self._low = {node: at for node, at in self._low.items() if holds(node, at)}
         self._memory = {node: report for node, report in self._memory.items() if holds(node, report[1])}
+        self._exhausted.intersection_update(self._low)
+        self._allowance.sweep()
         self._update()
 
     def take_notice(self) -> SpaceNotice | None:
@@ -147,10 +158,16 @@ class SpaceAlarm:
     def _update(self) -> None:
         was_on, self.is_on = self.is_on, bool(self._low or self._is_quota_exceeded or self._out_of_memory())
         if self.is_on is not was_on:
+            self._allowance.reset()
             growth = "refused" if self.is_on else "allowed"
             low, full = ",".join(self.low_nodes()), ",".join(self._out_of_memory())
             line = "growth=%s low=%s quota_exceeded=%s out_of_memory=%s"
             log.warning(line, growth, low, self._is_quota_exceeded, full)
+
+    @property
+    def allowance(self) -> Allowance | None:
+        """What claims may take. None while a disk has room only for deletes."""
+        return None if self._exhausted else self._allowance
 
     def refusal(self) -> bytes:
         """The result of a write that would grow the store."""
@@ -187,30 +204,34 @@ def _read_instead_of(body: bytes, refusal: bytes) -> bytes:
 
 
 def split_frame(
-    frame: PendingFrame, bodies: list[bytes], is_time_up: Callable[[], bool]
+    frame: PendingFrame, bodies: list[bytes], is_time_up: Callable[[], bool], allowance: Allowance | None
 ) -> Iterator[tuple[PendingFrame, list[bytes], bool | None]]:
     """Splits a frame of writes into frames with consecutive bodies that are treated alike.
 
     Yields (frame, bodies, is_allowed). `is_allowed` is None for bodies that there was no time to decode.
     """
-    for start, stop, is_allowed in runs(bodies, is_time_up):
+    for start, stop, is_allowed in runs(bodies, is_time_up, allowance):
         yield frame.part(start, bodies[start:stop]), bodies[start:stop], is_allowed
 
 
 def runs(
-    bodies: list[bytes], is_time_up: Callable[[], bool] = lambda: False
+    bodies: list[bytes], is_time_up: Callable[[], bool] = lambda: False, allowance: Allowance | None = None
 ) -> Iterator[tuple[int, int, bool | None]]:
     """Yields (start, stop, is_allowed) for each run of consecutive bodies that are treated alike."""
     start = 0
-    for is_allowed, run in groupby(bodies, lambda body: None if is_time_up() else _is_allowed(body)):
+    for is_allowed, run in groupby(
+        bodies, lambda body: None if is_time_up() else _is_allowed(body, allowance)
+    ):
         stop = start + sum(1 for _ in run)
         yield start, stop, is_allowed
         start = stop
 
 
-def _is_allowed(body: bytes) -> bool:
+def _is_allowed(body: bytes, allowance: Allowance | None) -> bool:
     command = decode_write(user_tag_and_body(body)[1])
     if not isinstance(command, list):
         return False
     command = unwrapped(command)
-    return WRITES[command[3]].allowed_when_full or (command[3] == protocol.TXN and not command[4].has_put)
+    if WRITES[command[3]].allowed_when_full or (command[3] == protocol.TXN and not command[4].has_put):
+        return True
+    return allowance is not None and allowance.admits(command, len(body))
