@@ -20,6 +20,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kvstore.backup.ownership import hand_over, owner_of
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import Remains, Salvaged
 from kvstore.protocol.admin import endpoints_of
@@ -116,7 +117,7 @@ class Recovery:
                 remedy = f"It cannot be moved aside. {_BY_HAND}"
                 found = "a link or a mount point"
                 raise WrongDirectory(path, LOG_NAME, expected="a plain directory", found=found, remedy=remedy)
-            self._owner = _owner_of(path)
+            self._owner = owner_of(path)
             try:
                 self._take_lock(only_looks)
                 self.is_interrupted = RECOVERING_NAME in _FILES.list_directory(path)
@@ -197,7 +198,7 @@ class Recovery:
         except BlockingIOError:
             raise DirectoryInUse(self._path, read_owner(file, _FILES)) from None
         if not only_looks:
-            self._hand_over(file)
+            hand_over(file, self._owner)
             with suppress(OSError):  # only error messages need the pid
                 _FILES.truncate(self._lock, 0)
                 os.pwrite(self._lock, b"%d\n" % os.getpid(), 0)
@@ -217,19 +218,8 @@ class Recovery:
         restore_node(backup, name=name, data_dir=draft / _NEW_NAME, members={name: address}, token=token)
         _FILES.unlink(backup)
         for made in (*draft.rglob("*"), draft):
-            self._hand_over(made)
+            hand_over(made, self._owner)
         _FILES.fsync_directory(draft)
-
-    def _hand_over(self, made: Path) -> None:
-        """Give the node's user, durably, what root has made."""
-        if self._owner is None:
-            return
-        descriptor = os.open(made, os.O_RDONLY | os.O_NOFOLLOW)
-        try:
-            os.fchown(descriptor, *self._owner)
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
 
     def _peer_of(self, node: str) -> str:
         """Read the new snapshot back, and return the peer endpoint in it."""
@@ -244,17 +234,6 @@ class Recovery:
 def _not_a_store(path: Path) -> WrongDirectory:
     remedy = "Nothing was changed. For the library, call raft.replica.recover(directory, members)."
     return WrongDirectory(path, "content", expected="a store's", found="a replica's", remedy=remedy)
-
-
-def _owner_of(path: Path) -> tuple[int, int] | None:
-    """Return the user and group that new files must be given to, None if they may stay this process's.
-
-    The top of a volume may belong to root, while the node's files in it belong to another user.
-    """
-    if os.geteuid() != 0:
-        return None
-    found = (each.stat() for each in (path, path / LOG_NAME) if each.exists())
-    return next(((each.st_uid, each.st_gid) for each in found if each.st_uid != 0), None)
 
 
 def _move(name: str, source: Path, target: Path) -> None:

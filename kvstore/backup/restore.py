@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.backup.backup_file import reading
 from kvstore.backup.loading import load_backup
+from kvstore.backup.ownership import hand_over, owner_of
 from kvstore.backup.restorable_check import measured
 from kvstore.backup.restored_keys import RestoredKeys
 from kvstore.protocol.member_notes import note_of, with_note
@@ -25,6 +27,7 @@ from kvstore.protocol_codes import ETCD
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
 from raft.core.membership import PENDING
+from raft.disk.data_directory import IDENTITY_NAME, LOCK_NAME, LOG_NAME
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.disk.snapshot_files import SnapshotHeader
 
@@ -115,6 +118,10 @@ def write_node(
     meta = header.meta._replace(configuration=configuration)
     storage_id = f"{secrets.randbits(63) or 1:016x}"
     restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)
+    with suppress(OSError):  # root may lack the right, as in a container. A start then says what to do
+        owner, log = owner_of(data_dir), data_dir / LOG_NAME
+        for made in (*log.iterdir(), log, data_dir / IDENTITY_NAME, data_dir / LOCK_NAME):
+            hand_over(made, owner)
     keys = machine.status()["keys"]
     assert isinstance(keys, int)
     return RestoredNode(
