@@ -47,7 +47,7 @@ from raft.snapshot_actor_messages import (
 
 _RAISE: Final = version_body(CLUSTER_VERSION, 1 << 32)[:-6]  # without the digits of its time
 _GONE: Final = "the snapshot is not open at this node (any more): begin again"
-_NO_ROOM: Final = "the node's disk has no room for another snapshot: ask another member, or make room"
+_NO_ROOM: Final = "the node's disk has no room for another snapshot: make room, or delete keys and compact"
 
 
 class SnapshotRequests:

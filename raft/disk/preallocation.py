@@ -34,7 +34,7 @@ class Reserve:
         self.is_whole = False  # the file is there under its name, and durable
 
     def load(self) -> None:
-        """Find the reserve at a start. Delete one that is sparse, or was taken and did not become a segment."""
+        """Find the reserve at a start. Delete one that is sparse, or was taken and became no segment."""
         disk, path = self._disk, self._directory / RESERVE_NAME
         if RESERVE_NAME not in disk.call(self._directory, disk.files.list_directory, self._directory):
             return

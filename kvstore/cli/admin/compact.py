@@ -17,6 +17,7 @@ from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
+from kvstore.client.errors import SnapshotBroken
 from kvstore.errors import AssentError, Compacted, SnapshotGone, Unreachable
 
 if TYPE_CHECKING:
@@ -123,7 +124,7 @@ def _compact_log(
 ) -> dict[str, object]:
     if row["role"] == "unreachable":
         raise Unreachable((row["endpoint"],))
-    take = partial(client.cluster.take_snapshot, row["asked_at"], timeout_seconds=invocation.timeout_seconds)
+    take = partial(_take, client, row["asked_at"], invocation.timeout_seconds)
     with Progress(f"{row['node']} takes a snapshot"):
         taken = _purge(take) if purge else take()
     if invocation.write_out != "json":
@@ -135,6 +136,16 @@ def _compact_log(
         "snapshot_term": taken.term,
         "snapshot_bytes": taken.size_bytes,
     }
+
+
+def _take(client: Client, endpoint: str, timeout_seconds: float, *, purge: bool = False) -> TakenSnapshot:
+    """A lack of room is the same refusal, whether the node sees it before the snapshot or while it writes."""
+    try:
+        return client.cluster.take_snapshot(endpoint, purge=purge, timeout_seconds=timeout_seconds)
+    except SnapshotBroken as broken:
+        if isinstance(broken.cause, SnapshotGone):
+            raise broken.cause from None
+        raise
 
 
 def _purge(take: Callable[..., TakenSnapshot]) -> TakenSnapshot:

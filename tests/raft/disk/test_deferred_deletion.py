@@ -245,3 +245,24 @@ def test_a_log_that_is_closed_in_the_middle_gives_its_descriptors_back() -> None
     log.close()
     data.close()
     assert not disk._open
+
+
+def delete(path: Path) -> None:
+    bin_ = DeferredDeletion(path.parent, FailStop(OsFiles()))
+    bin_.add(path, 10_000)
+    while bin_.step():
+        pass
+
+
+def test_a_hard_link_stays_whole(tmp_path: Path) -> None:
+    (tmp_path / "a").write_bytes(b"x" * 10_000)
+    os.link(tmp_path / "a", tmp_path / "kept")
+    delete(tmp_path / "a")
+    assert (tmp_path / "kept").read_bytes() == b"x" * 10_000
+
+
+def test_a_running_copy_stays_whole(tmp_path: Path) -> None:
+    (tmp_path / "a").write_bytes(b"x" * 10_000)
+    with (tmp_path / "a").open("rb") as reader:
+        delete(tmp_path / "a")
+        assert reader.read() == b"x" * 10_000
