@@ -96,7 +96,6 @@ _CODES = {
     "kvstore.state_machine.snapshot_format.CorruptState": CORRUPT,
     "raft.storage.StorageFailed": DISK_FAILED,
     "raft.storage.TooManyOpenFiles": GENERAL,
-    "kvstore.node.store_applier.NoRoomForTwoStores": GENERAL,  # a supervisor is to start it again
     "raft.storage.StorageError": DISK_FAILED,
     "actors.errors.EndpointUnusable": ADDRESS_UNUSABLE,
     "actors.errors.LibraryCannotStart": GENERAL,

@@ -9,6 +9,7 @@ Knows the watch hub, the users, the clock and the snapshots.
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -30,8 +31,9 @@ from kvstore.gateway.refusals import CatchingUp
 from kvstore.gateway.relay import WatchFrames
 from kvstore.gateway.watchers import Watchers
 from kvstore.node.source_watch import Known, Point
+from kvstore.node.store_replication import SnapshotWanted
 from kvstore.node.watch_channels import Port, WatchChannels, is_channel
-from kvstore.process.heap import MIN_BYTES, Heap
+from kvstore.process.heap import Heap
 from kvstore.process.memory import YoungCollector, drop_spare_objects
 from kvstore.process.memory_limit import Memory
 from kvstore.protocol.limits import Bound
@@ -40,8 +42,10 @@ from kvstore.protocol.watch import encode_users_note
 from kvstore.protocol_codes import LIMIT_TEXT, USERS_TOPIC
 from kvstore.remedies import AlarmCause
 from kvstore.state_machine.alarms import store_causes
+from kvstore.state_machine.compaction_policy import MANY_DELETED
 from kvstore.state_machine.query_budget import TOO_MUCH_AT_ONCE, QueryBudget, admitted
 from kvstore.state_machine.state_machine import StoreMachine
+from kvstore.store.versions import VERSION_OVERHEAD_BYTES
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from raft import Configuration
 from raft.actor_messages import (
@@ -56,7 +60,8 @@ from raft.applier.applier_actor import WATCH_PORT, ApplierActor
 from raft.disk.snapshot_files import snapshot_name
 from raft.snapshot_actor_messages import IncomingSlice, InstalledSlice, RestoreSnapshot
 from raft.state_machine import Frame, LongAnswer, Restorer
-from raft.storage import StorageError
+
+log = logging.getLogger("assent.applier")
 
 _RECORD_BYTES = 64  # a small record in a snapshot
 # A batch is costly if its processor time exceeds COSTLY_SECONDS plus USUAL_ENTRY_SECONDS for each entry.
@@ -65,14 +70,11 @@ USUAL_ENTRY_SECONDS = 0.000_3
 SWEEP_SECONDS = 1.0  # between two looks for watchers that have gone
 # With keys and values of this size, a restart applies the log about as fast as it restores a snapshot.
 LARGE_RECORD_BYTES = 8 << 10
-
-
-class NoRoomForTwoStores(StorageError):
-    def __init__(self, directory: Path) -> None:
-        super().__init__(
-            f"the leader's snapshot is in {directory}, but the memory has no room for it beside the old "
-            f"store. Nothing is lost: start this node again, and it reads that snapshot alone."
-        )
+# In little memory, a large debt of sweeping is multiplied: a sweep may pass many changes that free nothing.
+LARGE_DEBT = 16 << 10
+HASTE = 16
+MIN_DROPPED_BYTES = 1 << 20  # a smaller store makes no room for a snapshot
+MIN_OUTDATED = 100_000  # records that transactions and deletes replace before that is worth a snapshot
 
 
 class StoreApplier(ApplierActor):
@@ -90,6 +92,7 @@ class StoreApplier(ApplierActor):
         client_port: Port | None = None,
         watch_port: Port | None = None,
         watch_id: int = 0,
+        snapshot_interval: int = 0,
         **others: Any,
     ) -> None:
         """`snapshots` is the directory of the installed snapshots.
@@ -106,6 +109,9 @@ class StoreApplier(ApplierActor):
         self._collector = YoungCollector()
         self._heap = Heap()
         self.read_memory: Callable[[], Memory] | None = None
+        self._is_dropped = False  # the store has made room for the snapshot that is being restored
+        self._least_outdated = max(MIN_OUTDATED, snapshot_interval)
+        self._outdated_at_snapshot = self._outdated_at_tick = 0  # the store's count
         self._other_commands = 0  # the store's `other_commands` at the last garbage collection
         # True while a client reads or watches here, or did since the last tick. Otherwise replication may
         # hold back committed entries, and apply them as one batch.
@@ -376,6 +382,7 @@ class StoreApplier(ApplierActor):
         super()._tick()
         self._tell_attended()
         self._tell_size()
+        self._want_snapshot_if_rewritten()
         self._was_read = False
         self._most_entries = self._usual_entries
         if self.now() >= self._sweep_at:
@@ -436,33 +443,91 @@ class StoreApplier(ApplierActor):
         file = self._directory / snapshot_name(message.index, message.term)
         return CheckedRestore(self._store, file, message.index).restorer()
 
+    # -- memory, and the time of a restart -------------------------------------------------------------
+
+    def _want_snapshot_if_rewritten(self) -> None:
+        """The core counts entries, but one entry can replace thousands of records.
+
+        A snapshot keeps compacted versions in memory while it is written. In little memory, it awaits a lull.
+        """
+        store = self._store.store
+        is_busy = store.is_sweeping or store.outdated != self._outdated_at_tick
+        self._outdated_at_tick = store.outdated
+        # To write a version or a kilobyte takes a fraction of the time that it takes to replay a version.
+        cost = len(store) + store.history_bytes // VERSION_OVERHEAD_BYTES + (store.data_bytes >> 10)
+        is_due = store.outdated - self._outdated_at_snapshot >= max(self._least_outdated, cost // 2)
+        if is_due and self._past_end is None and not (is_busy and self.is_memory_low()):
+            self.hand_over("replication", SnapshotWanted())
+
+    def _snapshot(self) -> Iterator[bytes]:
+        self._outdated_at_snapshot, self._snapshots.holds_commands = self._store.store.outdated, False
+        return super()._snapshot()
+
     def _apply(self, message: Committed) -> bool:
+        sweeper, store = self._store.sweeper, self._store.store
+        if sweeper.debt and not self._pay_debt():
+            return False
+        debt, deleted = sweeper.debt, store.deleted
         is_done = super()._apply(message)
+        if sweeper.debt - debt >= LARGE_DEBT and self.is_memory_low():
+            sweeper.debt += HASTE * (sweeper.debt - debt)
+        if store.deleted - deleted >= MANY_DELETED:
+            self._keep_house(self.now())  # a compaction for a full node comes before the client's next piece
         self._collect_garbage()
         return is_done
 
+    def _pay_debt(self) -> bool:
+        """Returns whether entries may be applied. With the last memory, they wait for a snapshot to end."""
+        sweeper, snapshots = self._store.sweeper, self._snapshots
+        if not sweeper.pay(self._share.is_used_up):
+            return False
+        if sweeper.debt >= LARGE_DEBT and snapshots.is_sending and not snapshots.is_holding:
+            snapshots.holds_commands = self._has_less_than(lambda most_bytes: reserve_of(most_bytes) // 2)
+            if not snapshots.holds_commands:
+                sweeper.debt = 0  # so the memory is not read for each entry
+        return not snapshots.is_holding
+
     def _restore_slice(self, handler: Callable[[Any], None], message: IncomingSlice | InstalledSlice) -> None:
         """The new store grows beside the old one. If both do not fit, the snapshot is first let onto the
-        disk, from which the next start reads it alone."""
-        memory = None if self.read_memory is None else self.read_memory()
-        has_room = memory is None or memory.free_bytes > reserve_of(memory.most_bytes) // 2
-        if has_room or self._store.stored_bytes < MIN_BYTES:
+        disk, and then the old store goes."""
+        if self._store.stored_bytes < MIN_DROPPED_BYTES or not self._has_less_than(reserve_of):
             handler(message)
         elif type(message) is IncomingSlice:
             self._snapshots.drop_incoming()
         else:
-            raise NoRoomForTwoStores(self._directory)
+            if self._snapshots.restoring is not None:
+                self._drop_store()
+            handler(message)
         self._collect_garbage()
 
-    def is_memory_low(self) -> bool:
+    def _drop_store(self) -> None:
+        log.warning("event=reads_paused reason=%r", "the old store makes room for the leader's snapshot")
+        self._is_dropped, self._state_check.least_index = True, self.applied_index + 1
+        self._store.drop_store()
+
+    def _answer(self, read: LocalRead | ReadReady) -> None:
+        if self._is_dropped:
+            self.send_local("gateway", CatchingUp(read.tickets))
+        else:
+            super()._answer(read)
+
+    def _continue_long_queries(self) -> None:
+        if not self._is_dropped:
+            super()._continue_long_queries()
+
+    def _has_less_than(self, wanted_bytes_of: Callable[[int], int]) -> bool:
         memory = None if self.read_memory is None else self.read_memory()
-        return memory is not None and memory.free_bytes < warning_of(memory.most_bytes)
+        return memory is not None and memory.free_bytes < wanted_bytes_of(memory.most_bytes)
+
+    def is_memory_low(self) -> bool:
+        return self._has_less_than(warning_of)
 
     def stored_bytes(self) -> int:
         return self._store.stored_bytes
 
     def _note_restored(self, index: int) -> None:
         super()._note_restored(index)
+        self._is_dropped, self._outdated_at_snapshot = False, 0
         self._leave_past_if_due()
         self._heap.note_replaced(self._store.stored_bytes)
 

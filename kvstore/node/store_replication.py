@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from math import ceil, inf
 from typing import Any, Final
 
@@ -71,6 +72,11 @@ QUIET_SECONDS: Final = 3.0  # without an answer; then a node of the same name ma
 HEARD_SECONDS: Final = 2.0  # for which the gateway's news of other nodes counts
 
 
+@dataclass(slots=True)
+class SnapshotWanted:
+    """applier to replication, at each tick: the log takes long to replay, though it has few entries."""
+
+
 class StoreReplication(ReplicationActor):
     """One per node."""
 
@@ -88,6 +94,7 @@ class StoreReplication(ReplicationActor):
         Without `clocks`, revisions get no times."""
         super().__init__(core, storage, home=home._replace(**_REMEDIES), **others)
         self._local[ChangeVoters] = self._change_voters
+        self._local[SnapshotWanted] = self._take_wanted_snapshot
         self._local[Heard] = self._note_heard
         self._news: tuple[Heard | None, float] = None, -inf
         self._quiet_timeouts = ceil(QUIET_SECONDS / home.election_timeout_seconds)
@@ -101,6 +108,12 @@ class StoreReplication(ReplicationActor):
         now = self._core.configuration
         others = sorted(now.members - {self._core.node_id} - retired_among(now.addresses))
         return {node: now.addresses[node] for node in others if node in now.addresses}
+
+    def _take_wanted_snapshot(self, _: SnapshotWanted) -> None:
+        manager = self._snapshot_manager
+        manager.is_wanted = True
+        manager.take_if_due()
+        manager.is_wanted = False
 
     def _propose(self, message: Propose) -> None:
         if self._clocks is not None:

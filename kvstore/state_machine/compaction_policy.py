@@ -6,6 +6,7 @@ counts. A new leader has not seen how old the revisions are, so it keeps more fo
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -14,10 +15,13 @@ from kvstore import protocol
 from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.store.kept import pinned_bound
 
+log = logging.getLogger("assent.space")
+
 WORTHWHILE: Final = 10  # a command has to forget at least a tenth of what is to be kept
 SAMPLES: Final = 64  # samples of the revision per retention period; so up to 1/64 more is kept
 REPEAT_SECONDS: Final = 2.0  # after this time a command that was not applied is proposed again
 RECENT_SECONDS: Final = 600.0
+MANY_DELETED: Final = 5000  # keys: their deletion takes about a megabyte until it is compacted
 
 # The fields of a sample.
 _TIME: Final = 0
@@ -32,6 +36,7 @@ class KeptHistory(NamedTuple):
     size_bytes: int  # that a compaction at the current revision would free
     is_sweeping: bool  # size_bytes includes compacted versions that still take memory
     pinned: int = MAX_INTEGER  # the oldest revision that is left, and that an unfinished repair needs
+    deleted: int = 0  # keys, since the store was made or restored
 
 
 class HistoryPolicy(NamedTuple):
@@ -53,6 +58,8 @@ class Compactor:
         self._span_seconds = RECENT_SECONDS if policy.recent_bytes else policy.seconds
         self._look = look
         self.is_memory_low: Callable[[], bool] = lambda: False  # then `recent_bytes` does not count
+        self.full_nodes: Callable[[], list[str]] = list  # those whose memory the store has filled
+        self._deleted = MAX_INTEGER  # when memory was last seen to have room, or history went for that
         # (time, current revision), the oldest first. Only the first is older than the retention period.
         self._samples: deque[tuple[float, int]] = deque()
         self._proposed_revision = 0  # in the last command
@@ -68,6 +75,7 @@ class Compactor:
         most_bytes = pinned_bound(max(self._policy.size_bytes, self._policy.recent_bytes))
         if kept.size_bytes <= most_bytes:
             wanted = min(wanted, kept.pinned)
+        wanted = max(wanted, self._for_deletes(kept))
         if wanted <= max(kept.oldest_revision, 1):
             return []
         self._proposed_revision, self._repeat_at = wanted, now_seconds + REPEAT_SECONDS
@@ -83,6 +91,21 @@ class Compactor:
         return max(by_size, by_time)
 
     # -- each bound returns the revision that may become the oldest, or 0 for none ---------------------
+
+    def _for_deletes(self, kept: KeptHistory) -> int:
+        """A deleted key takes more memory than a living one until it is compacted, and a full node has none.
+
+        One revision is left, so that an operator's compaction at the current one still succeeds.
+        """
+        full, revision = self.full_nodes(), kept.revision - 1
+        if not full or kept.deleted < self._deleted:
+            self._deleted = kept.deleted
+        if kept.deleted - self._deleted < MANY_DELETED or revision <= max(kept.oldest_revision, 1):
+            return 0
+        self._deleted = kept.deleted
+        reason = f"deletes need memory, and that of {', '.join(full)} is full. Kept paths keep their history"
+        log.warning("event=history_dropped before_revision=%d reason=%r", revision, reason)
+        return revision
 
     def _by_count(self, kept: KeptHistory) -> int:
         bound = self._policy.revisions

@@ -1,4 +1,4 @@
-"""Frees the memory of a replaced state, step by step.
+"""Frees the memory of compacted versions and of a replaced state, step by step.
 
 May know: the parts of a store and of sessions. To free a million records at once, or a thousand values of a
 megabyte, takes a tenth of a second. Small steps between commands avoid that delay.
@@ -6,6 +6,7 @@ megabyte, takes a tenth of a second. Small steps between commands avoid that del
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from kvstore.protocol.fields import RECORD_FIELDS, VALUE
@@ -13,6 +14,10 @@ from kvstore.state_machine.sessions import Session, Sessions
 from kvstore.store.store import Store
 from kvstore.store.versions import CHANGE_VERSIONS
 
+# Compacted versions that each call of apply(), query() or tidy() frees: a millisecond.
+SWEEP_VERSIONS: Final = 1024
+DEBT_PER_VERSION: Final = 4  # to sweep a version costs about two
+BYTES_PER_DEBT: Final = 128
 STEP_ITEMS: Final = 2048  # about half a millisecond
 ITEM_BYTES: Final = 16 << 10  # freeing this many bytes of values takes as long as freeing one item
 
@@ -57,3 +62,40 @@ class Disposal:
             elif isinstance(item, Session):
                 tables.append(item.results)
         return bool(tables)
+
+
+class Sweeper:
+    """Paces the freeing for one state machine.
+
+    While something is left to free, entries incur a debt by what they allocate. It is paid before the next
+    ones are applied. So a replay, which has no idle moments, frees memory faster than it takes some.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self.disposal: Disposal | None = None  # of the state that a restored snapshot has replaced
+        self.debt = 0  # in the units of Store.sweep()
+
+    def note_applied(self, bodies: Sequence[bytes | None], joined: int) -> None:
+        """`joined` is the number of versions that transactions and deletes among these entries have made."""
+        self.debt += DEBT_PER_VERSION * joined + sum(map(len, filter(None, bodies))) // BYTES_PER_DEBT
+        self.step(2 * len(bodies))
+
+    def pay(self, is_time_up: Callable[[], bool] = lambda: False) -> bool:
+        """Returns False if the time was up first. The debt stays while a snapshot reads the versions."""
+        while self.debt and self.step():
+            if self.debt and is_time_up():
+                return False
+        return True
+
+    def step(self, more_versions: int = 0) -> bool:
+        """Returns whether more can be freed now."""
+        has_more = self.store.is_sweeping and self.store.sweep(SWEEP_VERSIONS + more_versions)
+        if self.disposal is not None and not self.disposal.step():
+            self.disposal = None
+        if has_more or self.disposal is not None:
+            self.debt = max(0, self.debt - SWEEP_VERSIONS)
+            return True
+        if not self.store.is_sweeping:
+            self.debt = 0
+        return False

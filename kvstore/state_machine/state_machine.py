@@ -48,7 +48,7 @@ from kvstore.protocol_codes import (
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.cluster_version import early_refusal, needed_version
 from kvstore.state_machine.compaction_policy import KeptHistory
-from kvstore.state_machine.deferred_freeing import Disposal
+from kvstore.state_machine.deferred_freeing import Disposal, Sweeper
 from kvstore.state_machine.history.additions import additions
 from kvstore.state_machine.history.descent import Identity
 from kvstore.state_machine.history.history import History
@@ -79,8 +79,6 @@ from kvstore.store.versions import records_bytes
 from kvstore.watch.hub import WatchHub
 from raft.state_machine import BaseStateMachine, LongAnswer
 
-# Compacted versions that each call of apply(), query() or tidy() frees: a millisecond.
-SWEEP_VERSIONS: Final = 1024
 # A put takes 5 to 10 microseconds, and a microsecond for each kilobyte of its old and new value.
 UNASKED_PUTS: Final = 64  # applied before is_time_up() is called; fewer if there are many watchers
 UNASKED_BYTES: Final = 256 << 10  # that they may touch: requests, results and overwritten values
@@ -136,7 +134,7 @@ class StoreMachine(BaseStateMachine):
         self.other_commands = 0  # commands other than puts; each may have created very many objects
         self.history_limit_bytes = 0  # of this node's compaction policy, only for its status
         self._store = Store()
-        self._disposal: Disposal | None = None  # of the state that a restored snapshot has replaced
+        self.sweeper = Sweeper(self._store)
         self.repacking = Repacking()
         self._sessions = sessions if sessions is not None else Sessions()
         self.users = Users()  # others may read them; a restored snapshot replaces them
@@ -231,9 +229,12 @@ class StoreMachine(BaseStateMachine):
 
     def apply(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
         """Applies consecutive entries. Returns a result for each, or None for an entry without a command."""
-        results = self.apply_some(first_index, bodies)
+        results: list[bytes | None] = []
         while len(results) < len(bodies):
-            results += self.apply_some(first_index + len(results), bodies[len(results) :])
+            rest, joined = bodies[len(results) :], self._store.joined
+            is_time_up = partial(lambda most: self._store.joined > most, joined + MAX_DELETE_KEYS)
+            results += self.apply_some(first_index + len(results), rest, is_time_up=is_time_up)
+            self.sweeper.pay()
         return results
 
     def apply_some(
@@ -247,9 +248,10 @@ class StoreMachine(BaseStateMachine):
 
         is_time_up() is called after UNASKED_PUTS puts, deletes of one key or short transactions, after
         UNASKED_BYTES that they touched, and after each other command. The watchers are notified first,
-        because that takes time, too.
+        because that takes time, too. The caller pays the debt of the `sweeper`.
         """
         assert first_index == self.applied_index + 1, f"entry {first_index} after {self.applied_index}"
+        joined = self._store.joined
         if self.numbering.awaits_raise:
             results = self._apply_up_to_raise(first_index, bodies)
         elif len(bodies) == 1:  # so it makes no difference whether the time is up
@@ -258,8 +260,8 @@ class StoreMachine(BaseStateMachine):
             results = self._apply_several(first_index, bodies, is_time_up)
         self.applied_index += len(results)
         self._tell_watchers()
-        if self._store.is_sweeping or self._disposal is not None:
-            self._free_memory(SWEEP_VERSIONS + 2 * len(results))
+        if self._store.is_sweeping or self.sweeper.disposal is not None:
+            self.sweeper.note_applied(bodies[: len(results)], max(0, self._store.joined - joined))
         return results
 
     def _apply_up_to_raise(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
@@ -581,7 +583,12 @@ class StoreMachine(BaseStateMachine):
         """Returns what the compaction policy has to know."""
         store, pinned = self._store, self.history.kept.first_pinned(self._store.oldest_revision)
         return KeptHistory(
-            store.revision, store.oldest_revision, store.history_bytes, store.is_sweeping, pinned
+            store.revision,
+            store.oldest_revision,
+            store.history_bytes,
+            store.is_sweeping,
+            pinned,
+            store.deleted,
         )
 
     def item_count(self) -> int:
@@ -608,8 +615,8 @@ class StoreMachine(BaseStateMachine):
         if self.numbering.awaits_raise:
             return [NOT_RAISED_YET] * len(bodies)
         answers = self._reads.answer(bodies, budget)
-        if self._store.is_sweeping or self._disposal is not None:
-            self._free_memory(SWEEP_VERSIONS)  # a node without writes frees its memory, too
+        if self._store.is_sweeping or self.sweeper.disposal is not None:
+            self.sweeper.step()  # a node without writes frees its memory, too
         return answers
 
     # -- snapshots -------------------------------------------------------------------------------------
@@ -653,7 +660,7 @@ class StoreMachine(BaseStateMachine):
 
     def _take_over(self, state: State) -> None:
         """Replaces the whole state. Watchers learn that they missed events, and ask for the history."""
-        self._disposal = Disposal(self._store, self._sessions)
+        self.sweeper.disposal = Disposal(self._store, self._sessions)
         self._use(state.store)
         self.users = self._reads.users = self._leases.users = state.users
         self._sessions = self._reads.sessions = state.sessions
@@ -686,14 +693,26 @@ class StoreMachine(BaseStateMachine):
         self.numbering, self._leases.id_offset = numbering, numbering.id_offset
 
     def _use(self, store: Store) -> None:
-        self._store = self._leases.store = self._reads.store = store
+        self._store = self._leases.store = self._reads.store = self.sweeper.store = store
         self.repacking = Repacking()
 
     # -- memory that nobody needs any more -------------------------------------------------------------
 
     def tidy(self) -> bool:
         """Frees some memory, also while nobody writes or reads. Returns whether more is to be freed."""
-        return self._free_memory(SWEEP_VERSIONS) or self.repacking.step(self._store)
+        return self.sweeper.step() or self.repacking.step(self._store)
+
+    def drop_store(self) -> None:
+        """Frees all keys. Nothing may be applied or read until a snapshot is restored."""
+        disposal = Disposal(self._store, self._sessions.empty())
+        self._use(Store().raised(self._store.revision))
+        while disposal.step():
+            pass
+
+    @property
+    def store(self) -> Store:
+        """For reading only. A restore replaces it."""
+        return self._store
 
     @property
     def stored_bytes(self) -> int:
@@ -703,13 +722,6 @@ class StoreMachine(BaseStateMachine):
     @property
     def mean_record_bytes(self) -> int:
         return self._store.data_bytes // max(1, len(self._store))
-
-    def _free_memory(self, versions: int) -> bool:
-        """Frees compacted versions, and a part of the state that a restored snapshot has replaced."""
-        has_more = self._store.is_sweeping and self._store.sweep(versions)
-        if self._disposal is not None and not self._disposal.step():
-            self._disposal = None
-        return has_more or self._disposal is not None
 
     # -- for operators and tests -----------------------------------------------------------------------
 

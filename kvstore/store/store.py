@@ -55,6 +55,8 @@ class Store:
         self.compact_revision = 0  # the oldest revision that is kept; 0: nothing was compacted yet
         self.history = History()  # a change for each revision from oldest_revision on
         self.joined = 0  # versions made by revisions that changed several keys, since the start
+        self.outdated = 0  # records that such revisions have replaced or deleted, beyond one for each
+        self.deleted = 0  # keys, since the start
         self.is_sweeping = False  # compacted versions still take memory
         self._records: dict[bytes, KeyValue] = {}  # the current record of each key
         self.get = self._records.get
@@ -208,6 +210,8 @@ class Store:
             for record in removed:
                 self._versions.gone.add(record[KEY])
         self.joined += len(tombstones)
+        self.deleted += len(tombstones)
+        self.outdated += len(tombstones) - 1
         self._changes.append(tombstones[0] if len(tombstones) == 1 else (revision, tombstones))
         return removed
 
@@ -217,7 +221,7 @@ class Store:
         Only key, value and lease of the records in `puts` are used. All keys of `deletes` exist, in order.
         No key is put twice, or both put and deleted.
         """
-        before, position = self.revision, len(self._changes)
+        before, position, keys = self.revision, len(self._changes), len(self._records)
         for key, value, _, _, _, lease in puts:
             self.revision = before
             self.put_all(((key, value, lease),))
@@ -228,6 +232,8 @@ class Store:
         self.revision = before + 1 if made else before
         if len(made) > 1:
             self.joined += len(made)
+            created = len(self._records) + len(deletes) - keys
+            self.outdated += max(0, len(made) - created - 1)
             versions = [version for change in made for version in change_versions(change)]
             versions.sort(key=key_of)
             self._changes[position:] = [(self.revision, versions)]

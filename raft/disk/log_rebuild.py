@@ -35,6 +35,7 @@ from raft.disk.segment import (
 from raft.storage import CorruptLog, UnknownFormat, put_entries
 
 _MARK = struct.Struct("<QQ?")
+_HELD_BYTES = 1 << 20  # of a segment are read before their bodies are dropped
 
 
 def succeeds(old: HardState, new: HardState) -> bool:
@@ -89,14 +90,19 @@ class Replay:
         return self.base_index + len(self.entries) + 1
 
     def segment(
-        self, path: Path, sequence: int, data: bytes, *, is_last: bool
+        self, path: Path, sequence: int, data: bytes, *, is_last: bool, drops_bodies: bool = False
     ) -> tuple[SegmentReader, Ending]:
         """Read a segment, which must continue the one before it."""
-        reader = self._open(path, sequence, data)
+        reader, drop_at = self._open(path, sequence, data), _HELD_BYTES
         for offset, record_type, payload in reader.records():
             reason = self._take(record_type, payload, reader.header, offset)
             if reason:
                 raise CorruptLog(path, offset, self.next_index, reason)
+            if drops_bodies and offset >= drop_at:
+                drop_at = offset + _HELD_BYTES
+                self.drop_bodies()
+        if drops_bodies and not is_last:
+            self.drop_bodies()
         tail = reader.tail(is_last=is_last)
         if tail.ending is Ending.CORRUPT:
             raise CorruptLog(path, reader.end, self.next_index, tail.reason)
@@ -113,9 +119,9 @@ class Replay:
         self._path, self._reader = path, reader
         return reader, tail.ending
 
-    def drop_bodies(self, index: Index) -> None:
-        """Free the bodies of the commands up to `index`, as far as they are known to be committed."""
-        index = min(index, self.state.commit_index, self.next_index - 1)
+    def drop_bodies(self) -> None:
+        """Free the bodies of the commands that are known to be committed."""
+        index = min(self.state.commit_index, self.next_index - 1)
         start, end = max(0, self.bodiless_index - self.base_index), index - self.base_index
         if start < end:
             self.entries[start:end] = without_bodies(self.entries[start:end])

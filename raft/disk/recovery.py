@@ -79,9 +79,10 @@ class Recovery:
                 self.descriptor = disk.call(path, files.open, path)
                 disk.call(path, files.forget_cached, self.descriptor)
             data = disk.call(path, files.read, path)
-            reader, ending = replay.segment(path, sequence, data, is_last=is_last)
-            if drops_bodies and self.segments:
-                replay.drop_bodies(self.segments[-1][1] - 1)  # all but those of the last two segments
+            reader, ending = replay.segment(path, sequence, data, is_last=is_last, drops_bodies=drops_bodies)
+            if not is_last:  # only one segment is in memory at a time
+                del data
+                reader.release()
             self.segments.append((sequence, reader.header.first_index))
         return path, reader, ending
 

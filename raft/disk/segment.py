@@ -252,6 +252,10 @@ class SegmentReader:
             last_crc=self.last_crc,
         )
 
+    def release(self) -> None:
+        """Free the segment's bytes. Only the fields and writer() can be used afterwards."""
+        self._data = b""
+
     def crc_before(self, offset: int) -> int | None:
         """Return header_crc of the intact record that ends at `offset`, None if none does."""
         if offset >= self.end:

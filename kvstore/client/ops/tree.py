@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from kvstore.client.range_results import RangeResult
 
 _OVERHEAD_BYTES: Final = 64
+# A node without memory refuses answers of 64 KiB or more. These pages are smaller with usual keys, and any.
+_SMALLER_PAGES: Final = (400, 12)
 
 
 def tree_path(path: str | bytes) -> bytes:
@@ -98,6 +100,19 @@ def delete_steps(spans: list[tuple[bytes, bytes]], message: str = "") -> Steps[T
     return _delete_steps(spans, Pieces(message))
 
 
+def _end_of_piece(start: bytes, end: bytes, limits: list[int]) -> Steps[bytes]:
+    """Reads a page with the first of `limits` that the node answers, and removes those before it."""
+    while True:
+        call = kv.range_call((start, end), "linearizable", limit=limits[0], keys_only=True, uncounted=True)
+        try:
+            page: RangeResult = yield call
+            return page.items[-1].key + b"\0" if page.more else end
+        except errors.Overloaded as error:
+            del limits[0]
+            if not limits or isinstance(error, errors.Throttled):
+                raise
+
+
 def _delete_steps(spans: list[tuple[bytes, bytes]], pieces: Pieces) -> Steps[TreeDeleted]:
     if len(spans) > 1:
         try:
@@ -110,6 +125,7 @@ def _delete_steps(spans: list[tuple[bytes, bytes]], pieces: Pieces) -> Steps[Tre
                 raise
             spans = spans[1:]  # the user's right may be one to the prefix
     revision = deleted = 0
+    limits = [protocol.MAX_DELETE_KEYS, *_SMALLER_PAGES]
     for start, end in spans:
         cut = end
         while True:
@@ -117,14 +133,7 @@ def _delete_steps(spans: list[tuple[bytes, bytes]], pieces: Pieces) -> Steps[Tre
                 call, is_last = kv.delete_call(start, cut, False), (start >= spans[-1][0] and cut == end)
                 gone: DeleteResult = yield from pieces.write_steps(call, is_last=is_last)
             except errors.TooLarge:
-                page: RangeResult = yield kv.range_call(
-                    (start, end),
-                    "linearizable",
-                    limit=protocol.MAX_DELETE_KEYS,
-                    keys_only=True,
-                    uncounted=True,
-                )
-                cut = page.items[-1].key + b"\0" if page.more else end
+                cut = yield from _end_of_piece(start, end, limits)
                 continue
             revision, deleted = gone.revision, deleted + gone.deleted
             if cut == end:

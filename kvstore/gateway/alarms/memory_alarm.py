@@ -36,6 +36,10 @@ def warning_of(most_bytes: int) -> int:
     return max(most_bytes // 4, reserve_of(most_bytes) * 3 // 2)
 
 
+def _has_shrunk(from_bytes: int, to_bytes: int) -> bool:
+    return to_bytes <= from_bytes - max(MEBIBYTE, from_bytes // 10)
+
+
 class _Mark:
     """One threshold of free memory."""
 
@@ -43,8 +47,10 @@ class _Mark:
         self.is_passed = False
         self._stored_bytes: int | None = None  # the store's size when it was passed
         self._floor_bytes: int | None = None  # with less free, what was deleted is not being used again
+        self._floor_stored_bytes = 0  # the store's largest size since the floor was reached
 
     def judge(self, free_bytes: int, wanted_bytes: int, stored_bytes: int) -> None:
+        self._lower_floor(free_bytes, wanted_bytes, stored_bytes)
         if free_bytes >= wanted_bytes + (0 if self._stored_bytes is None else wanted_bytes // 8):
             self.is_passed, self._stored_bytes, self._floor_bytes = False, None, None
         elif self._stored_bytes is None:
@@ -53,10 +59,19 @@ class _Mark:
             self._floor_bytes is not None and free_bytes <= self._floor_bytes
         ) or stored_bytes >= self._stored_bytes:
             self.is_passed = True
-        elif stored_bytes <= self._stored_bytes - max(MEBIBYTE, self._stored_bytes // 10):
+        elif _has_shrunk(self._stored_bytes, stored_bytes):
             self.is_passed = False
             if self._floor_bytes is None:
                 self._floor_bytes = min(wanted_bytes, free_bytes) // 2
+
+    def _lower_floor(self, free_bytes: int, wanted_bytes: int, stored_bytes: int) -> None:
+        """A delete helps at the floor, too, unless hardly any memory is left."""
+        if self._floor_bytes is None or free_bytes > self._floor_bytes:
+            self._floor_stored_bytes = 0
+        elif _has_shrunk(self._floor_stored_bytes, stored_bytes) and free_bytes > wanted_bytes // 4:
+            self._floor_bytes, self._floor_stored_bytes = max(free_bytes * 3 // 4, wanted_bytes // 4), 0
+        else:
+            self._floor_stored_bytes = max(self._floor_stored_bytes, stored_bytes)
 
 
 class MemoryJudge:

@@ -299,7 +299,7 @@ def test_a_state_that_was_replaced_is_given_up_as_a_whole_and_in_small_parts(
     freed.clear()
 
     def steps() -> Iterator[None]:
-        while machine._disposal is not None:
+        while machine.sweeper.disposal is not None:
             machine.tidy()
             sizes.append(sum(map(len, tables)))
             yield

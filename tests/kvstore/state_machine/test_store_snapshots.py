@@ -371,7 +371,7 @@ def test_the_state_before_a_restored_one_is_given_up_bit_by_bit(monkeypatch: pyt
     del old
     sizes = [sum(map(len, tables))]
     restore_all(other.machine, log.machine.snapshot())
-    while other.machine._disposal is not None:
+    while other.machine.sweeper.disposal is not None:
         if len(sizes) % 2:
             other.apply(b"junk")
         else:
