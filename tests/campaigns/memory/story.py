@@ -1,0 +1,140 @@
+"""One drawn workload on one cluster, with its faults. Remembers each acknowledged write."""
+
+import random
+import time
+from typing import NamedTuple
+
+from kvstore.client import Operation
+from kvstore.errors import SpaceExceeded
+
+SMALL_NODE_MIB = 100  # a start reads one segment of the log whole, however small the store is
+PAGE_BYTES = 32 << 10  # even a node without memory sends an answer of this size
+
+
+class Workload(NamedTuple):
+    value_bytes: int
+    together: int  # puts in one command
+    old_set: str  # what becomes of a set of keys when the next one is written
+    is_kept: bool  # the sets lie in a kept path
+    fills: bool
+
+    @classmethod
+    def draw(cls, rng):
+        value_bytes = rng.choice([30, 30, 1000, 100_000])
+        together = rng.choice([1, *[min(100, 500_000 // value_bytes)] * 2])
+        old_set = rng.choice(["rewritten", "deleted", "revoked"])
+        return cls(value_bytes, together, old_set, rng.random() < 0.25, rng.random() < 0.5)
+
+
+class Story:
+    def __init__(self, cluster, client, seed, rest):
+        """After each write, the story pauses for `rest` times as long as that took."""
+        self.cluster, self.client, self.rest = cluster, client, rest
+        self.rng = random.Random(seed)
+        self.load = Workload.draw(self.rng)
+        self.sets = {}  # by path: how many keys were acknowledged, and their value
+        self.number = self.lease = self.writes = self.served_mib = 0
+
+    def play(self):
+        self.client.history.keep("/kept", 3600)
+        first = self.client.put("/kept/witness", "first").revision
+        self.client.put("/kept/witness", "second")
+        steps = [self.pause, self.kill, self.rebuild, *[self.fill] * self.load.fills]
+        for step in [*self.rng.sample(steps, len(steps)), self.restart_all]:
+            step()
+            self.cluster.settle()
+            self.check(step.__name__)
+        assert self.client.prefix("/kept/witness", revision=first).items[0].value == b"first"
+
+    # -- writes ----------------------------------------------------------------------------------------
+
+    def put_set(self, path, count, together, lease=0):
+        """Returns False if puts were refused."""
+        value = self.rng.randbytes(self.load.value_bytes)
+        for start in range(0, count, together):
+            began = time.monotonic()
+            keys = [f"{path}/{number:012}" for number in range(start, start + together)]
+            try:
+                if together == 1:
+                    self.client.put(keys[0], value, lease=lease)
+                else:
+                    self.client.txn().then(*(Operation.put(key, value, lease=lease) for key in keys)).commit()
+            except SpaceExceeded:
+                return False
+            self.sets[path] = start + together, value
+            self.writes += together
+            time.sleep(self.rest * min(0.05, time.monotonic() - began))
+        return True
+
+    def work(self):
+        load, client = self.load, self.client
+        top = "/kept/sets" if load.is_kept else "/sets"
+        count = min(100 * load.together, 2_000_000 // load.value_bytes)
+        for _ in range(5 if load.fills else 30):
+            old_path, old_lease = f"{top}/{self.number}", self.lease
+            self.number += load.old_set != "rewritten"
+            if load.old_set == "revoked":
+                self.lease = client.grant_lease(3600).id
+            if not self.put_set(f"{top}/{self.number}", count, load.together, self.lease):
+                self.empty(top)
+            elif load.old_set != "rewritten" and self.sets.pop(old_path, None):
+                client.revoke_lease(old_lease) if old_lease else client.delete_tree(old_path)
+
+    def empty(self, top):
+        self.cluster.follow_runbook(self.client, top)
+        self.sets = {path: each for path, each in self.sets.items() if not path.startswith(top)}
+
+    # -- steps -----------------------------------------------------------------------------------------
+
+    def pause(self):
+        name = self.rng.choice(self.cluster.names)
+        self._work_without(name, self.cluster.pause, self.cluster.resume)
+
+    def kill(self):
+        name = self.rng.choice(self.cluster.names)
+        self._work_without(name, self.cluster.kill, self.cluster.start)
+
+    def rebuild(self):
+        name = self.rng.choice(self.cluster.names)
+        self._work_without(name, self.cluster.wipe, self.cluster.start)
+
+    def _work_without(self, name, leave, come_back):
+        leave(name)
+        self.work()
+        self._note_peaks(set(self.cluster.names) - {name})
+        come_back(name)
+
+    def restart_all(self):
+        self._note_peaks(self.cluster.names)
+        for name in self.cluster.names:
+            self.rng.choice([self.cluster.kill, self.cluster.terminate])(name)
+        for name in self.cluster.names:
+            self.cluster.start(name)
+
+    def fill(self):
+        assert not self.put_set("/full", 10**8, min(100, 500_000 // self.load.value_bytes))
+        if self.rng.random() < 0.5:
+            self.restart_all()
+            self.cluster.settle()
+        self.empty("/full")
+        self._note_peaks(self.cluster.names)
+
+    # -- checks ----------------------------------------------------------------------------------------
+
+    def _note_peaks(self, names):
+        self.served_mib = max(self.served_mib, *map(self.cluster.peak_mib, names))
+
+    def check(self, step):
+        peak_mib = max(map(self.cluster.peak_mib, self.cluster.names))
+        print(f"  {step}: {self.writes} puts, served in {self.served_mib} MiB, peak {peak_mib}", flush=True)
+        assert peak_mib <= 1.25 * max(self.served_mib, SMALL_NODE_MIB), "over a quarter more memory"
+        for path, (count, value) in self.sets.items():
+            page = max(1, PAGE_BYTES // (len(value) + 64))
+            for start in range(0, count, page):
+                items = self.client.range(f"{path}/{start:012}", f"{path}/{start + page:012}").items
+                assert [each.value for each in items] == [value] * min(page, count - start), (path, start)
+        tops = "/sets/", "/kept/sets/", "/full/"
+        found = sum(self.client.prefix(top, count_only=True).count for top in tops)
+        assert found == sum(count for count, _ in self.sets.values()), "deleted keys are back"
+        for name in self.cluster.names:
+            assert "event=divergence" not in self.cluster.log(name).read_text(), name
