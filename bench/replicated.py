@@ -192,6 +192,7 @@ def compare(rounds: int, seconds: float, releases: list[str]) -> None:
     loads = list(product(("put", "keep"), ("leader", "follower"), (1, 64)))
     rows: dict[tuple[str, str, int], dict[str, list[tuple[float, float]]]] = {load: {} for load in loads}
     for _ in range(rounds):
+        kinds.append(kinds.pop(0))  # none is always the first after a start
         with ExitStack() as stack:
             # Idle releases cost little, so they take turns within a row. PySyncObj polls, so it runs alone.
             running = {kind: stack.enter_context(cluster(kind)) for kind in kinds if kind not in RIVALS}
