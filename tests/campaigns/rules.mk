@@ -52,6 +52,10 @@ campaign-service: $(VENV)/.test
 campaign-outages: $(VENV)/.test
 	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
+## [FIRST=1] [MINUTES=15] Nodes under a hard limit of memory are restarted, rebuilt, filled and emptied
+campaign-memory: $(VENV)/.test
+	$(BIN)/python -m tests.campaigns.memory --minutes $(or $(MINUTES),15) --seed $(FIRST)
+
 ## [SEEDS=100] [FIRST=1] A drawn class of the library goes through edits, stops, crashes and rollbacks
 campaign-releases: $(VENV)/.test
 	ASSENT_FIRST_SEED=$(FIRST) ASSENT_RELEASE_SEEDS=$(SEEDS) $(BIN)/python -m pytest -q \
