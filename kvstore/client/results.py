@@ -241,6 +241,7 @@ class NodeStatus(NamedTuple):
     founding: str | None = None  # tells apart clusters with one id. None: it has no data, or does not say
     behind: tuple[str, ...] = ()  # members that run, and have not stored what the leader sent 10 s ago
     history_limit_bytes: int = 64 << 20  # of the store's own history; 0: none. Reported since 0.7
+    memory_full: tuple[str, ...] = ()  # members whose own data has filled their memory. Reported since 0.8
 
 
 class State(Enum):
@@ -452,7 +453,7 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known["space"] = str(fields.get("space", "ok"))
     known["has_seeds"], known["waits_for"] = fields.get("has_seeds") is True, str(fields.get("waits_for", ""))
     of_members = "space_low", "rebuilding", "retired", "incoming", "outgoing", "unrecorded", "behind"
-    for name in (*of_members, "aside"):
+    for name in (*of_members, "memory_full", "aside"):
         known[name] = tuple(map(str, fields[name])) if isinstance(fields.get(name), list) else ()
     known["founding"] = fields["founding"] if isinstance(fields.get("founding"), str) else None
     known["fenced"] = fields["fenced"] if isinstance(fields.get("fenced"), dict) else None

@@ -219,6 +219,7 @@ class GatewayActor(Actor):
         )
         self._permissions = Permissions(self.send_local)
         self._space_alarm = SpaceAlarm(self.node, self._quota_bytes)
+        self.filled_nodes = self._space_alarm.filled_nodes
         self._intake = Intake(
             self._pending,
             self._overview,

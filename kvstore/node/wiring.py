@@ -113,7 +113,7 @@ def build_system(
     fence = fence if fence is not None else MemoryFence()
     clocks = None if unix_time is None else Clocks(unix_time, clock.now)
     replication = _make_replication(settings, origin, storage, recovered, rng, fence, clocks)
-    applier, raising = _make_applier(
+    applier, raising, compactor = _make_applier(
         settings, storage, recovered, rng, fence, transport, guard, clocks, system.incarnation
     )
     sources = _make_sources(applier, transport, gauge)
@@ -121,8 +121,8 @@ def build_system(
     sources.stored = replication.stored
     gateway = _make_gateway(settings, origin, system, clock, guard, sources, unix_time or time.time, clocks)
     _acquaint(applier, gateway, replication, origin)
-    election = _make_election(settings, rng)
-    for actor in (gateway, replication, applier, election):
+    compactor.full_nodes = gateway.filled_nodes
+    for actor in (gateway, replication, applier, _make_election(settings, rng)):
         system.add(actor)
     join_guard(guard, system, transport, settings)
     if certificates := list(tls_files(settings)):
@@ -331,7 +331,7 @@ def _make_applier(
     guard: NodeGuard | None,
     clocks: Clocks | None,
     watch_id: int,
-) -> tuple[StoreApplier, RaiseAfterRestore]:
+) -> tuple[StoreApplier, RaiseAfterRestore, Compactor]:
     hub = WatchHub(
         rng.randint(1, MAX_INCARNATION),
         max_streams=with_reserve(MAX_STREAMS),
@@ -360,6 +360,7 @@ def _make_applier(
         client_port=_port(transport, CLIENT_PORT),
         watch_port=_port(transport, WATCH_PORT),
         watch_id=watch_id,
+        snapshot_interval=settings.snapshot_interval_entries,
         applied_index=applied_index,
         fence=fence,
         heartbeat_interval_seconds=settings.heartbeat_interval_ms / 1000,
@@ -370,7 +371,7 @@ def _make_applier(
     )
     hub.connections = lambda: transport.connections(WATCH_PORT) + len(applier.channels)
     compactor.is_memory_low = applier.is_memory_low
-    return applier, raising
+    return applier, raising, compactor
 
 
 def _restore(

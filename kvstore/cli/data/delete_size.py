@@ -1,4 +1,4 @@
-"""The warning before a delete that is larger than the history. Knows counts and sizes, and reads no value."""
+"""The warning that the history may not keep a delete. Knows counts and sizes, and reads no value."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from contextlib import suppress
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
+from kvstore.cli import escapes, output
 from kvstore.cli.asking import confirm_size
 from kvstore.errors import AssentError, Overloaded, PermissionDenied, RequestFailed
 from kvstore.protocol import prefix_range
@@ -14,13 +15,33 @@ from kvstore.protocol.key_paths import SEPARATOR, normal_path
 
 if TYPE_CHECKING:
     from kvstore.client import Client
+    from kvstore.client.results import TreeDeleted
 
 _ASK_SECONDS: Final = 2.0  # for each request
 
 
 def confirm_delete(client: Client, prefix: bytes, *, yes: bool) -> None:
     with suppress(RequestFailed, Overloaded):  # a warning must not prevent the delete
+        _warn_of_full_memory(client)
         confirm_size(client, _stand_ins(client, prefix), yes=yes)
+
+
+def _warn_of_full_memory(client: Client) -> None:
+    with suppress(RequestFailed):
+        if full := client.status().memory_full:
+            output.say(
+                f"assent: the memory of {escapes.in_one_line(', '.join(full))} is full, so a large delete "
+                "discards the history of all keys, and cannot be undone. Kept paths keep their history"
+            )
+
+
+def say_if_history_went(client: Client, deleted: TreeDeleted) -> None:
+    """The memory may have become full only during the delete."""
+    if deleted.pieces > 1:
+        with suppress(AssentError):
+            oldest = client.status(timeout_seconds=_ASK_SECONDS).compact_revision
+            if oldest > deleted.revision - deleted.pieces:
+                output.say(f"assent: the history before revision {oldest} is gone, except in kept paths")
 
 
 def _stand_ins(client: Client, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:

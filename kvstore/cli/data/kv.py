@@ -17,7 +17,7 @@ import click
 
 from kvstore.cli import escapes, output
 from kvstore.cli.asking import YES
-from kvstore.cli.data.delete_size import confirm_delete
+from kvstore.cli.data.delete_size import confirm_delete, say_if_history_went
 from kvstore.cli.exit_codes import AnswerCut, BadKey, KeyNotFound, Purged
 from kvstore.cli.moments import AT, MESSAGE, REV, explained, name_way_back, revision_of
 from kvstore.cli.options import Invocation, read_standard_input
@@ -348,6 +348,7 @@ def delete(invocation: Invocation, key: str, prefix: bool, recursive: bool, mess
             before = _revision_if_unmarked(client, key_bytes(key), message)
             with Progress("deleting keys"):
                 deleted = client.delete_all(key_bytes(key), message=message)
+            say_if_history_went(client, deleted)
             if before and deleted.pieces > 1:
                 name_way_back(key_bytes(key), before, is_prefix=True)
             _write_deleted(invocation, deleted)
@@ -370,6 +371,7 @@ def _delete_tree(invocation: Invocation, key: str, prefix: bool, message: str, y
         before = _revision_if_unmarked(client, normal_path(path) + SEPARATOR, message)
         with Progress("deleting keys"):
             deleted = client.delete_tree(path, message=message)
+        say_if_history_went(client, deleted)
     if before and deleted.pieces > 1:
         name_way_back(path, before)
     _write_deleted(invocation, deleted)

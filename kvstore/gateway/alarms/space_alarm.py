@@ -102,6 +102,10 @@ class SpaceAlarm:
             node for node, notice in full.items() if notice.is_low or (is_needed and node in voters)
         )
 
+    def filled_nodes(self) -> list[str]:
+        """The nodes whose memory is full of their own data."""
+        return sorted(node for node, (notice, _) in self._memory.items() if notice.is_full and notice.is_low)
+
     def note_size(self, size: StateSize) -> None:
         """The applier reports the size of the store."""
         self._is_quota_exceeded = 0 < self._quota_bytes < size.size_bytes
@@ -151,6 +155,7 @@ class SpaceAlarm:
     def status(self) -> dict[str, object]:
         return {
             "space_low": self.low_nodes(),
+            "memory_full": self.filled_nodes(),
             "quota_bytes": self._quota_bytes,
             "quota_exceeded": self._is_quota_exceeded,
         }
