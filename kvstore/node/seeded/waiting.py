@@ -139,7 +139,9 @@ class SeededWaiting(WaitingActor):
             return
         self._say(waits, now)
         self._neighbours.call(self._view(now).own, now, is_searching=True)
-        self.set_deadline(now + TICK_SECONDS)
+        # A founding takes several ticks, and the first client of a local cluster waits already.
+        is_awaited = view.is_first_start and view.listened_seconds < founding.LISTEN_SECONDS
+        self.set_deadline(now + (TICK_SECONDS / 5 if is_awaited else TICK_SECONDS))
 
     def _with_sources(self, view: View, now: float) -> View:
         """Also tells the others of this node's source, ahead of each hello that may have its promise."""
