@@ -275,7 +275,8 @@ def _find(
                 if not is_passing:
                     raise
                 # The error of a node that answered says more than that of one out of reach.
-                if reason is None or not isinstance(error, Unreachable):
+                is_cut_short = isinstance(reason, SnapshotGone) and isinstance(error, DeadlineExceeded)
+                if reason is None or not (isinstance(error, Unreachable) or is_cut_short):
                     reason = error
             if now() >= give_up_at:
                 assert reason is not None, "nobody was asked"

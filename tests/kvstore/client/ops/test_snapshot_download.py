@@ -381,3 +381,14 @@ def test_a_purge_outwaits_the_log_that_is_held_for_an_archiver_that_has_stopped(
 
     nodes.fault = held
     assert nodes.run(take_steps(A, timeout_seconds=5, now=lambda: nodes.seconds, purge=True)).log_index == 5
+
+
+def test_a_last_attempt_without_time_does_not_hide_a_lack_of_room() -> None:
+    now = 0.0
+    steps = take_steps("tcp://127.0.0.1:1", timeout_seconds=1, now=lambda: now)
+    next(steps)
+    steps.throw(SnapshotGone("no room"))
+    next(steps)
+    now = 1.0
+    with pytest.raises(SnapshotGone, match="no room"):
+        steps.throw(DeadlineExceeded("late"))
