@@ -73,6 +73,7 @@ LARGE_RECORD_BYTES = 8 << 10
 # In little memory, a large debt of sweeping is multiplied: a sweep may pass many changes that free nothing.
 LARGE_DEBT = 16 << 10
 HASTE = 16
+LULL_SECONDS = 5.0  # longer than the pause between two pieces of a delete
 MIN_DROPPED_BYTES = 1 << 20  # a smaller store makes no room for a snapshot
 MIN_OUTDATED = 100_000  # records that transactions and deletes replace before that is worth a snapshot
 
@@ -112,6 +113,7 @@ class StoreApplier(ApplierActor):
         self._is_dropped = False  # the store has made room for the snapshot that is being restored
         self._least_outdated = max(MIN_OUTDATED, snapshot_interval)
         self._outdated_at_snapshot = self._outdated_at_tick = 0  # the store's count
+        self._lull_at = 0.0
         self._other_commands = 0  # the store's `other_commands` at the last garbage collection
         # True while a client reads or watches here, or did since the last tick. Otherwise replication may
         # hold back committed entries, and apply them as one batch.
@@ -451,12 +453,12 @@ class StoreApplier(ApplierActor):
         A snapshot keeps compacted versions in memory while it is written. In little memory, it awaits a lull.
         """
         store = self._store.store
-        is_busy = store.is_sweeping or store.outdated != self._outdated_at_tick
-        self._outdated_at_tick = store.outdated
+        if store.is_sweeping or store.outdated != self._outdated_at_tick:
+            self._outdated_at_tick, self._lull_at = store.outdated, self.now() + LULL_SECONDS
         # To write a version or a kilobyte takes a fraction of the time that it takes to replay a version.
         cost = len(store) + store.history_bytes // VERSION_OVERHEAD_BYTES + (store.data_bytes >> 10)
         is_due = store.outdated - self._outdated_at_snapshot >= max(self._least_outdated, cost // 2)
-        if is_due and self._past_end is None and not (is_busy and self.is_memory_low()):
+        if is_due and self._past_end is None and not (self.now() < self._lull_at and self.is_memory_low()):
             self.hand_over("replication", SnapshotWanted())
 
     def _snapshot(self) -> Iterator[bytes]:

@@ -20,7 +20,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=15, help="0 plays one seed")
     parser.add_argument("--seed", type=int, default=1, help="the first one")
-    parser.add_argument("--limit-mib", type=int, default=320)
+    parser.add_argument("--limit-mib", type=int, default=256)
     parser.add_argument("--rest", type=float, default=1, help="the pause after a write, relative to its time")
     parser.add_argument("--program", type=Path, default=ROOT, help="the source of another release")
     options = parser.parse_args()

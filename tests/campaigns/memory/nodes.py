@@ -69,7 +69,7 @@ class LimitedCluster(ProcessCluster):
     def _type(self, line):
         command = [sys.executable, "-m", "kvstore.cli", "--endpoints", ",".join(self.endpoints)]
         done = subprocess.run(
-            [*command, *shlex.split(line)],
+            [*command, "--timeout", "20", *shlex.split(line)],
             cwd=self.program,
             env={key: value for key, value in os.environ.items() if not key.startswith("ASSENT_")},
             stdin=subprocess.DEVNULL,
