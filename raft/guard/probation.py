@@ -107,10 +107,11 @@ class Probation:
         if not all(_agree(fresh, record, first_index) for record in self._records.values()):
             for index in range(first_index, fresh.last_index + 1):
                 marks = {node_id: each.between(index, index) for node_id, each in self._records.items()}
-                if witnesses := _against(fresh.between(index, index), marks):
-                    is_of_memory = SHORTAGE in (fresh.between(index, index), marks[min(witnesses)])
+                if witnesses := _against(mark := fresh.between(index, index), marks):
+                    is_of_memory = SHORTAGE in (mark, marks[min(witnesses)])
                     if is_of_memory or not self._journal.is_missing:
                         return Objection(index, witnesses, is_of_memory=is_of_memory)
+                if witnesses or (any(marks.values()) and mark not in marks.values()):
                     self.waived_index = index
         for theirs in self._known():
             own = self.taken.get(theirs[:2], theirs)

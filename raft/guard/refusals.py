@@ -26,8 +26,8 @@ def of_objection(objection: Objection, node_id: NodeId, command: str, journal: P
         where = "before the restart" if node_id in witnesses else f"at {', '.join(sorted(witnesses))}"
         reason = f"{what} {where}, at index {at}. Start the old program, let it answer, and stop it cleanly. "
         if journal is not None:
-            scope = "each replica that refuses" if own == theirs else "all replicas, if none serves"
-            reason += f"To accept the replay instead, stop {scope}, and delete {journal} at each. "
+            who = "each replica that refuses" if own == theirs else "all replicas, if none serves"
+            reason += f"To accept the replay, stop {who}, and delete {journal} at each before you start any. "
         reason += f"If other replicas serve, you can also {_RENEW}"
     return FenceMark(at, own, theirs, reason)
 

@@ -127,6 +127,14 @@ def test_deleting_one_journal_accepts_a_decision_against_a_peer(tmp_path, caplog
         assert world.states() == [{}] * 2 and "event=replay_differs" in caplog.text
 
 
+def test_a_decision_on_which_no_witnesses_agree_is_served_with_an_error(tmp_path, caplog):
+    with World(tmp_path, Careless) as world:
+        world.at("n1").tell_time(False)
+        world.run(1)
+        world.restart(*NAMES, end="crash")
+        assert world.states() == [{}] * 3 and "event=replay_differs" in caplog.text
+
+
 def test_an_agreed_state_counts_although_commands_followed_until_all_journals_are_deleted(tmp_path):
     with World(tmp_path, Careless) as world:
         world.at("n1").sell("1A", "Ann")
@@ -135,6 +143,7 @@ def test_an_agreed_state_counts_although_commands_followed_until_all_journals_ar
         world.program = type("Both", (Shouting, Careless), {})
         world.restart(*NAMES, end="crash")
         assert world.states() == [REFUSES] * 3
+        assert "before you start any" in world.replicas["n1"].fenced.reason
         for name in NAMES:
             delete_what_the_refusal_names(world, name)
         for name in NAMES:
