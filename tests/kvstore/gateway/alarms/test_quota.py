@@ -60,7 +60,7 @@ def test_what_counts_is_the_same_whichever_way_the_store_came_about() -> None:
 def test_the_alarm_is_on_while_the_store_is_too_large_and_says_why() -> None:
     alarm = SpaceAlarm("n1", 64 << 20)
     assert not alarm.is_on and alarm.status() == {
-        "space_low": [], "quota_bytes": 64 << 20, "quota_exceeded": False
+        "space_low": [], "memory_full": [], "quota_bytes": 64 << 20, "quota_exceeded": False
     }  # fmt: skip
     alarm.note_size(StateSize((64 << 20) + 1))
     assert alarm.is_on and alarm.status()["quota_exceeded"]

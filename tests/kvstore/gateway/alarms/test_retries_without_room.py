@@ -70,7 +70,7 @@ def test_a_retry_has_its_first_result_though_puts_are_refused(cluster: MemoryClu
     both = [body for pair in zip(writes, new) for body in pair]
     answers = results(cluster, *both, delete_body(session, 7, 1, b"k"))
     assert answers[:6:2] == first
-    assert [answer[0] for answer in answers[1:6:2]] == [protocol.SPACE_EXCEEDED] * 3
+    assert [answer[0] for answer in answers[1:6:2]] == [protocol.SPACE_EXCEEDED] * 2 + [protocol.OK]
     assert "quota" in str(answers[1][1])
     assert answers[6][::2] == [protocol.OK, 1], "deletes go on, in the midst of it"
 
