@@ -1,23 +1,27 @@
 """Renews the leases of all clients of one user in one request.
 
-May know: calls and futures. A renewal leaves at once if its user has none at the cluster. Otherwise it leaves
-with all others that have come by the answer. So a lone client never waits, and a crowd costs a few requests
-a second.
+May know: calls and futures. A renewal whose caller is probably blocked waits for nothing, here or at the
+leader. Such a caller opens a stream for each renewal, or asks right after an answer. Any other renewal waits
+while its user has one at the cluster, and leaves with all that have come by the answer. So a fleet costs a
+few requests a second.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
+from time import monotonic
 from typing import Final
 
 from kvstore.client import AssentError, AsyncClient, PermissionDenied
-from kvstore.client.ops.leases import keep_alive_call
+from kvstore.client.ops.leases import background_renewal_call, keep_alive_call
 from kvstore.client.results import LeasesRenewed
 from kvstore.protocol_codes import MAX_KEEPALIVES
 
 MAX_WAIT_SECONDS: Final = 0.2  # for an earlier request: a tenth of the shortest TTL
+IN_TURN_SECONDS: Final = 0.1  # a connection that asks this soon after an answer has waited for it
 
 Renewed = asyncio.Future[tuple[int, int]]
 """The revision of the store, and the TTL, which is 0 if there is no such lease."""
@@ -29,12 +33,23 @@ class Renewals:
 
     def __init__(self) -> None:
         self._by_user: dict[int, _OfUser] = {}  # those with a request at the cluster
+        self._answered_at: OrderedDict[str, float] = OrderedDict()  # by connection, the oldest first
 
-    def renew(self, lease: int, user: int, client: AsyncClient) -> Renewed:
+    def note_answer(self, connection: str) -> None:
+        self._answered_at[connection] = now = monotonic()
+        self._answered_at.move_to_end(connection)
+        while next(iter(self._answered_at.values())) < now - IN_TURN_SECONDS:
+            self._answered_at.popitem(last=False)
+
+    def is_in_turn(self, connection: str) -> bool:
+        answered_at = self._answered_at.get(connection)
+        return answered_at is not None and monotonic() - answered_at < IN_TURN_SECONDS
+
+    def renew(self, lease: int, user: int, client: AsyncClient, *, is_awaited: bool = False) -> Renewed:
         """`client` acts for the user."""
         if (own := self._by_user.get(user)) is None:
             own = self._by_user[user] = _OfUser(client, partial(self._by_user.pop, user))
-        return own.renew(lease)
+        return own.renew(lease, is_awaited)
 
 
 class _OfUser:
@@ -43,12 +58,18 @@ class _OfUser:
         self._on_idle = on_idle
         self._loop = asyncio.get_running_loop()
         self._waiting: _Batch = []
-        self._timer: asyncio.TimerHandle | None = None  # exactly while some wait
+        self._timer: asyncio.Handle | None = None  # exactly while some wait
+        self._is_awaited = False  # a caller is blocked for one of those
         self._asked = 0  # requests without an answer
 
-    def renew(self, lease: int) -> Renewed:
+    def renew(self, lease: int, is_awaited: bool) -> Renewed:
         renewed: Renewed = self._loop.create_future()
         self._waiting.append((lease, renewed))
+        if is_awaited and not self._is_awaited:
+            if self._timer is not None:
+                self._timer.cancel()
+            # Those that arrive in this turn of the loop still share a request, as at the start of a fleet.
+            self._is_awaited, self._timer = True, self._loop.call_soon(self._send_waiting)
         if not self._asked or len(self._waiting) == MAX_KEEPALIVES:
             self._send_waiting()
         elif self._timer is None:
@@ -59,12 +80,14 @@ class _OfUser:
         if self._timer is not None:
             self._timer.cancel()
         batch, self._waiting, self._timer = self._waiting, [], None
-        self._send(batch)
+        self._send(batch, self._is_awaited)
+        self._is_awaited = False
 
-    def _send(self, batch: _Batch) -> None:
+    def _send(self, batch: _Batch, is_awaited: bool) -> None:
+        call = keep_alive_call if is_awaited else background_renewal_call
         if batch := [each for each in batch if not each[1].done()]:  # the others' streams have ended
             try:
-                asked = self._client.lowlevel.ask(keep_alive_call([lease for lease, _ in batch]), None)
+                asked = self._client.lowlevel.ask(call([lease for lease, _ in batch]), None)
             except AssentError as error:
                 (asked := self._loop.create_future()).set_exception(error)
             self._asked += 1
@@ -75,7 +98,7 @@ class _OfUser:
         error = asked.exception()
         if isinstance(error, PermissionDenied) and len(batch) > 1:  # one lease of another user refuses all
             for each in batch:
-                self._send([each])
+                self._send([each], is_awaited=True)
         else:
             for position, (_, renewed) in enumerate(batch):
                 if renewed.done():

@@ -7,13 +7,14 @@ for both clients.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from kvstore import protocol
 from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.kv import AnyLease, Consistency, lease_id, read_kind
 from kvstore.client.results import (
+    LeasesRenewed,
     decode_lease_granted,
     decode_lease_info,
     decode_lease_list,
@@ -76,6 +77,20 @@ def keep_alive_call(leases: Sequence[int]) -> Call:
     call = Call(protocol.WRITE, decode_leases_renewed, len(body))
     call.body = body
     return call
+
+
+def background_renewal_call(leases: Sequence[int]) -> Call:
+    """No caller is blocked for this renewal, so the leader may batch it. The id 0 in front says that."""
+    if len(leases) == protocol.MAX_KEEPALIVES:
+        return keep_alive_call(leases)
+    call = keep_alive_call([0, *leases])
+    call.decode = _decode_without_first
+    return call
+
+
+def _decode_without_first(result: list[Any]) -> LeasesRenewed:
+    renewed = decode_leases_renewed(result)
+    return LeasesRenewed(renewed.revision, renewed.ttls[1:])
 
 
 def lease_info_call(lease: int | AnyLease, consistency: Consistency, *, keys: bool) -> Call:

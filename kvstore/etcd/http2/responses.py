@@ -28,10 +28,6 @@ CONNECTION_WINDOW_BYTES = 4 << 20
 # `take` returns little more than this: the rest waits here, where it is counted, not in the socket's buffer.
 MAX_TAKE_BYTES = 1 << 18
 MAX_ABANDONED = 4096
-# gRPC for Go answers data with this ping, to learn whether its windows are too small. For a quiet client,
-# pings would cost as much as its messages. So the answer waits until enough data has left to tell that.
-WINDOW_PING = bytes((2, 4, 16, 16, 9, 14, 7, 7))
-WINDOW_PING_BYTES = 16 << 10
 
 
 class Stream:
@@ -82,7 +78,6 @@ class Responder:
         self._output_bytes = 0  # of data and its frames
         self._unread_replies = 0  # replies to pings and settings that are in the output
         self._has_sent_block = False
-        self._bytes_until_pong: int | None = None  # None: no WINDOW_PING is open
 
     def send_headers(self, stream_id: int, headers: Headers, *, end_stream: bool = False) -> None:
         """Sends response headers (`:status` first) or trailers. Equal tuples are encoded only once."""
@@ -152,20 +147,10 @@ class Responder:
         if stream_id in self._streams:
             self._abandon(stream_id, code)
 
-    def answer_window_ping(self) -> None:
-        """Answers the open one, if there is any. The owner calls this now and then."""
-        if self._bytes_until_pong is not None:
-            self._bytes_until_pong = None
-            self._output.append(frames.frame(frames.PING, frames.ACK, 0, WINDOW_PING))
-
     def take(self) -> bytes:
         """Returns the bytes to write now. Empty if everything is written or waits for the client."""
         if self._ready:
             self._write_waiting()
-        if self._bytes_until_pong is not None:
-            self._bytes_until_pong -= self._output_bytes
-            if self._bytes_until_pong <= 0:
-                self.answer_window_ping()
         data = b"".join(self._output)
         self._output.clear()
         self._output_bytes = 0

@@ -23,10 +23,10 @@ _VALUE = re.compile(r"(?:[^\0\r\n\t ](?:[^\0\r\n]*[^\0\r\n\t ])?)?")
 
 
 def request_headers(fields: list[Field]) -> Mapping[str, str]:
-    """Returns the headers by name, with the values of repeated ones joined. Refuses a malformed request."""
+    """Returns the headers by name, with the first value of repeated ones. Refuses a malformed request."""
     headers = dict(fields)
     if len(headers) != len(fields):
-        headers = _joined(fields)
+        headers = _first_values(fields)
     if headers.get(":method") == "CONNECT":
         is_whole = ":authority" in headers and ":scheme" not in headers and ":path" not in headers
     else:
@@ -57,16 +57,17 @@ def content_length(headers: Mapping[str, str]) -> int | None:
     return int(text)
 
 
-def _joined(fields: list[Field]) -> dict[str, str]:
-    """Joins fields of the same name. A pseudo-header must not be repeated (§8.3)."""
+def _first_values(fields: list[Field]) -> dict[str, str]:
+    """Reads repeated metadata as etcd does. A pseudo-header must not be repeated (§8.3)."""
     if sum(len(name) + len(value) + FIELD_BYTES for name, value in fields) > MAX_HEADER_LIST_BYTES:
         raise StreamFault(ErrorCode.ENHANCE_YOUR_CALM)
-    values: dict[str, list[str]] = {}
+    headers: dict[str, str] = {}
     for name, value in fields:
-        values.setdefault(name, []).append(value)
-        if name in PSEUDO_HEADERS and len(values[name]) > 1:
+        if name not in headers:
+            headers[name] = value
+        elif name in PSEUDO_HEADERS or name in ("content-length", "te") or not _VALUE.fullmatch(value):
             raise StreamFault(ErrorCode.PROTOCOL_ERROR)
-    return {name: ("; " if name == "cookie" else ", ").join(several) for name, several in values.items()}
+    return headers
 
 
 @functools.lru_cache(maxsize=64)

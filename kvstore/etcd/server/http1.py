@@ -28,7 +28,8 @@ class Http1Exchange(Exchange):
         self.address = connection.address
         self.verb = request.method.decode("ascii")
         self.path = request.target.decode("ascii")
-        self.headers = {name.decode("ascii"): value.decode("latin-1") for name, value in request.headers}
+        fields = reversed(request.headers)  # the first value of a name counts
+        self.headers = {name.decode("ascii"): value.decode("latin-1") for name, value in fields}
         self.connection = self._connection = connection
 
     async def receive(self, kept_bytes: int) -> bytes:

@@ -20,6 +20,7 @@ from kvstore.etcd.counters import RECEIVED_BYTES, SENT_BYTES
 from kvstore.etcd.errors import (
     CANCELLED,
     DEADLINE_EXCEEDED,
+    NO_LEADER,
     OK,
     STOPPED,
     TOO_MANY_REQUESTS,
@@ -36,7 +37,7 @@ from kvstore.etcd.method import LONG_ANSWER_BYTES, Caller, Chunks, LongAnswer, M
 from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.server import grpc
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
-from kvstore.etcd.server.json_gateway import Exchange, Gateway, Headers
+from kvstore.etcd.server.json_gateway import Exchange, Gateway, Headers, last_line
 from kvstore.etcd.services import quick
 from kvstore.protocol_codes import STALE_READ
 
@@ -145,6 +146,8 @@ class Http2Protocol(Connection):
         for stream_id, request in list(self._requests.items()):
             if isinstance(request, _Stream) and (request.exchange is None or request.exchange.is_stream):
                 work = self._work[stream_id]
+                if request.exchange is not None and request.has_begun:
+                    self._http2.send_data(stream_id, last_line(Refusal(*STOPPED)))
                 self._finish(request, Refusal(*STOPPED))
                 work.cancel()
         self._http2.close()
@@ -268,7 +271,6 @@ class Http2Protocol(Connection):
                 self._refuse_call(stream_id, request.method, Refusal(*UNFINISHED))
             else:
                 oldest_at = min(oldest_at, request.heard_at)
-        self._http2.answer_window_ping()
         self._flush_soon()
         self._silence = self._loop.call_at(oldest_at + SILENCE_SECONDS, self._look_for_silence)
 
@@ -377,6 +379,8 @@ class Http2Protocol(Connection):
             return
         else:
             refusal = _refusal(method.path, error)
+            if (refusal.code, refusal.text) == NO_LEADER and self._is_overdue(call):
+                refusal = Refusal(DEADLINE_EXCEEDED, "context deadline exceeded")
             code = refusal.code
             self._refuse(stream_id, refusal)
         self._answering -= not method.may_wait_long
@@ -386,6 +390,10 @@ class Http2Protocol(Connection):
                 self._flush_soon()
             else:  # no other answer could share the write
                 self._flush()
+
+    def _is_overdue(self, call: _Unary) -> bool:
+        seconds = call.caller.timeout_seconds  # which a node gets in whole milliseconds
+        return seconds is not None and self._loop.time() - call.heard_at > seconds - 0.001
 
     def _may_repeat(self, stream_id: int, call: _Unary) -> bool:
         """True once for each call, if its client still waits."""

@@ -104,8 +104,11 @@ async def keep_alive(
     open_renewals: asyncio.Queue[tuple[int, Renewed] | None] = asyncio.Queue(MAX_OPEN_RENEWALS)
 
     async def read() -> None:
+        is_first = True
         async for request in requests:
-            await open_renewals.put((request.ID, _renewal(proxy, request.ID, caller)))
+            is_awaited = is_first or proxy.renewals.is_in_turn(caller.address)
+            await open_renewals.put((request.ID, _renewal(proxy, request.ID, caller, is_awaited)))
+            is_first = False
         await open_renewals.put(None)
 
     async def answer() -> None:
@@ -113,6 +116,7 @@ async def keep_alive(
             number, renewing = renewal
             revision, ttl_seconds = await renewing
             await proxy.logins.confirm(caller)
+            proxy.renewals.note_answer(caller.address)
             await send(renewal_response(proxy.encoded_header(revision), number, ttl_seconds))
 
     try:
@@ -125,9 +129,10 @@ async def keep_alive(
                 left[1].exception()  # nobody else will look at it
 
 
-def _renewal(proxy: Proxy, number: int, caller: Caller) -> Renewed:
+def _renewal(proxy: Proxy, number: int, caller: Caller, is_awaited: bool) -> Renewed:
     if number:
-        return proxy.renewals.renew(lease_number(number), caller.user or 0, proxy.client_of(caller))
+        client = proxy.client_of(caller)
+        return proxy.renewals.renew(lease_number(number), caller.user or 0, client, is_awaited=is_awaited)
     no_such_lease: Renewed = asyncio.get_running_loop().create_future()
     no_such_lease.set_result((proxy.revision, 0))
     return no_such_lease

@@ -70,7 +70,7 @@ class Intake:
             else:
                 self._meter(tenant.throttle, frame, bodies, now)
         elif is_renewal(bodies) and self.fair_queue.passes_renewal(tenant, units_of(bodies[0])):
-            self.renewals.held.add(self._pending.add(frame), bodies)
+            self.renewals.add(self._pending.add(frame), bodies)
         elif tenant.throttle is None:
             self._take_write(frame, bodies, now)
         else:
@@ -92,7 +92,7 @@ class Intake:
             part = frame if len(some) == len(bodies) else frame.part(start, some)
             start += len(some)
             if is_urgent and self.fair_queue.passes_renewal(frame.caller.tenant, sum(map(units_of, some))):
-                self.renewals.held.add(self._pending.add(part), some)
+                self.renewals.add(self._pending.add(part), some)
             else:
                 others.append((part, some))
         return others

@@ -1,9 +1,9 @@
 """Combines lease renewals that arrive within a short time into one batch of proposals.
 
-Each renewal alone would cost a log entry, a sync and a round of messages. Renewals can wait: no client reads
-what they write, and a lease that is renewed a little later only ends a little later. The first renewal is
-proposed at once. Those that arrive within GATHER_SECONDS after it are proposed together at the end of that
-time, or with the next write. Knows only the first bytes of a renewal's body.
+Each renewal alone would cost a log entry, a sync and a round of messages. A renewal in the background can
+wait, and says so with a first id of 0. The first one is proposed at once. Those that arrive within
+GATHER_SECONDS after it are proposed together at the end of that time, or with the next write or other
+renewal. Knows only the first bytes of a renewal's body.
 """
 
 from __future__ import annotations
@@ -30,6 +30,11 @@ def is_renewal(bodies: list[bytes]) -> bool:
     return len(bodies) == 1 and _RENEWAL.match(bodies[0]) is not None
 
 
+def _can_wait(renewal: bytes) -> bool:
+    head = _RENEWAL.match(renewal)
+    return head is not None and renewal.startswith(b"\0", head.end())
+
+
 def units_of(renewal: bytes) -> int:
     """A renewal of many leases, as a proxy gathers them, counts as several."""
     return 1 + len(renewal) // _UNIT_BYTES
@@ -44,6 +49,11 @@ class LeaseRenewals:
 
     def __bool__(self) -> bool:
         return bool(self.held.tickets)
+
+    def add(self, ticket: int, renewals: list[bytes]) -> None:
+        self.held.add(ticket, renewals)
+        if not all(map(_can_wait, renewals)):
+            self._propose_at = 0.0  # at the end of this turn
 
     def due_at(self) -> float | None:
         """When to propose the held renewals; None if there are none."""

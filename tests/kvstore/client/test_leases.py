@@ -205,7 +205,7 @@ def test_leases_are_kept_alive_in_the_background_together(cluster: FakeCluster) 
     with Client(cluster.endpoints) as client:
         ids = sorted(client.lease(2).id for _ in range(5))
         wait_for(lambda: bool(keepalives(cluster)))
-        assert sorted(keepalives(cluster)[0]) == ids
+        assert sorted(keepalives(cluster)[0]) == [0, *ids]
         threads = [thread for thread in threading.enumerate() if thread.name == "assent-client-leases"]
         assert len(threads) == 1
     wait_for(lambda: not threads[0].is_alive())
@@ -305,7 +305,7 @@ def test_a_lease_that_is_released_is_not_renewed_and_not_lost(cluster: FakeClust
         released, kept = client.lease(2), client.lease(2)
         released.release()
         wait_for(lambda: len(keepalives(cluster)) > 1)
-        assert keepalives(cluster)[-1] == [kept.id] and not released.lost.is_set()
+        assert keepalives(cluster)[-1] == [0, kept.id] and not released.lost.is_set()
         assert client.leases().ids == [released.id, kept.id]
 
 
@@ -336,7 +336,7 @@ def test_the_client_for_asyncio_keeps_leases_too(cluster: FakeCluster) -> None:
             await client.revoke_lease(lost)
             await lost.lost.wait()
             assert heard == [1] and lost.remaining() == 0.0 and not kept.lost.is_set()
-            assert sorted(keepalives(cluster)[-1]) == [lost.id, kept.id]
+            assert sorted(keepalives(cluster)[-1]) == [0, lost.id, kept.id]
             kept.release()
             granted = await client.grant_lease(60)
             assert (await client.lease_info(granted.id)).remaining_seconds == 60

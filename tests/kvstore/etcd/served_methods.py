@@ -17,7 +17,7 @@ import h2.events
 
 from kvstore.client import Overloaded
 from kvstore.etcd.counters import CallCounters
-from kvstore.etcd.errors import FAILED_PRECONDITION, Refusal
+from kvstore.etcd.errors import FAILED_PRECONDITION, NO_LEADER, Refusal
 from kvstore.etcd.method import Caller, LongAnswer, Method
 from kvstore.etcd.proto import codec
 from kvstore.etcd.proto.messages import KeyValue, PutRequest, PutResponse, RangeResponse, ResponseHeader
@@ -67,6 +67,8 @@ async def echo(desk: Any, request: PutRequest, caller: Caller) -> PutResponse:
         raise Refusal(FAILED_PRECONDITION, "100 % wrong, très")
     if request.key == b"busy" and not desk.has_time:
         raise Overloaded("too much to do")
+    if request.key == b"alone":
+        raise Refusal(*NO_LEADER)
     if request.key == b"fail":
         raise RuntimeError("a defect")
     if request.key == b"wait":

@@ -1,6 +1,7 @@
 """What many clients of a proxy share: renewals, and the messages of a crowd of watches."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from kvstore.etcd.proto.messages import (
     WatchRequest,
 )
 from kvstore.etcd.services import watcher
+from kvstore.protocol.leases import keepalive_body
 from tests.kvstore.etcd.called_proxy import with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 from tests.kvstore.etcd.watch_calls import created, put, revisions_until
@@ -64,6 +66,39 @@ def test_a_renewal_waits_neither_for_another_user_nor_for_a_request_that_hangs(m
         assert client.asked.empty()
 
     asyncio.run(scenario())
+
+
+def test_awaited_renewals_leave_together_in_the_next_turn_and_take_the_others_along():
+    async def scenario():
+        gathered, client = renewals.Renewals(), SilentClient()
+        for lease in 1, 2, 3, 4:
+            gathered.renew(lease, 1, client, is_awaited=lease > 2)
+        await asyncio.sleep(0)
+        sent = [client.asked.get_nowait().body for _ in range(client.asked.qsize())]
+        assert sent == [keepalive_body([0, 1]), keepalive_body([2, 3, 4])]
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("in_turn_seconds", "batched"), [(HOUR, 0), (0.0, 2)], ids=["loop", "fleet"])
+def test_only_renewals_after_a_pause_on_a_kept_stream_may_wait(monkeypatch, in_turn_seconds, batched):
+    background = Mock(wraps=renewals.background_renewal_call)
+    monkeypatch.setattr(renewals, "background_renewal_call", background)
+    monkeypatch.setattr(renewals, "IN_TURN_SECONDS", in_turn_seconds)
+
+    async def scenario(proxy):
+        await add_users(proxy)
+        await proxy.call("Auth/AuthEnable", AuthEnableRequest())
+        await log_in(proxy, "ann", "a")
+        await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=100, ID=5))
+        stream = proxy.converse("Lease/LeaseKeepAlive")
+        for _ in range(3):
+            stream.ask(LeaseKeepAliveRequest(ID=5))
+            assert (await stream.next()).TTL == 100
+        stream.running.cancel()
+
+    with_proxy(scenario)
+    assert background.call_count == batched
 
 
 async def crowd(proxy, size):

@@ -14,7 +14,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.etcd.http2.connection import DataReceived, Http2Connection, RequestStarted
-from kvstore.etcd.http2.responses import WINDOW_PING, WINDOW_PING_BYTES
 from tests.kvstore.etcd.http2_client import POST, PREFACE, RESPONSE, SETTINGS, TRAILERS, Frame
 from tests.kvstore.etcd.http2_garbage import Onlooker
 from tests.kvstore.etcd.http2_talks import Conversation
@@ -131,26 +130,8 @@ def test_any_bytes_are_taken(pieces, has_begun):
     assert len(server.take()) < 200 + 3 * sum(map(len, pieces))
 
 
-def test_only_the_ping_that_sizes_windows_waits_for_data():
+def test_the_ping_by_which_go_sizes_its_windows_is_answered_at_once():
     client, server = pair()
-    client.send_headers(1, POST)
-    exchange(client, server)
-    server.send_headers(1, RESPONSE)
-
-    def pongs():
-        events = exchange(client, server)[1]
-        return [each.ping_data for each in events if isinstance(each, h2.events.PingAckReceived)]
-
-    client.ping(WINDOW_PING)
-    client.ping(bytes(8))
-    assert pongs() == [bytes(8)]
-    server.send_data(1, bytes(WINDOW_PING_BYTES // 2))
-    assert pongs() == []
-    server.send_data(1, bytes(WINDOW_PING_BYTES // 2))
-    assert pongs() == [WINDOW_PING]
-    client.ping(WINDOW_PING)
-    client.ping(WINDOW_PING)
-    assert pongs() == [WINDOW_PING]
-    for wanted in [WINDOW_PING], []:
-        server.answer_window_ping()
-        assert pongs() == wanted
+    client.ping(ping := bytes((2, 4, 16, 16, 9, 14, 7, 7)))
+    events = exchange(client, server)[1]
+    assert [each.ping_data for each in events if isinstance(each, h2.events.PingAckReceived)] == [ping]

@@ -223,10 +223,10 @@ def test_a_malformed_request_is_reset_and_not_seen(section, headers):
     assert talk.say(request(3)) == [RequestStarted(3, dict(POST), True)]
 
 
-def test_values_may_hold_what_is_not_ascii_and_names_may_come_twice():
-    headers = (*POST, ("a", "é"), ("a", "x|y |"), ("cookie", "b"), ("cookie", "c"))
+def test_values_may_hold_what_is_not_ascii_and_the_first_of_a_name_counts():
+    headers = (*POST, ("a", "é"), ("a", "x|y |"), ("token", "b"), ("token", "c"))
     [event] = Talk().say(request(headers=headers))
-    assert event.headers == {**dict(POST), "a": "Ã©, x|y |", "cookie": "b; c"}
+    assert event.headers == {**dict(POST), "a": "Ã©", "token": "b"}
 
 
 @pytest.mark.parametrize(

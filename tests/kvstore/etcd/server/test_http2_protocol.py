@@ -54,6 +54,8 @@ def test_a_request_may_come_in_many_parts(size):
     [
         ("/test.KV/Echo", PutRequest(key=b"refuse"), {}, (9, "100 %25 wrong, tr%C3%A8s")),
         ("/test.KV/Echo", PutRequest(key=b"fail"), {}, (2, "etcdserver: a defect")),
+        ("/test.KV/Echo", PutRequest(key=b"alone"), {"grpc_timeout": "1H"}, (14, "etcdserver: no leader")),
+        ("/test.KV/Echo", PutRequest(key=b"alone"), {"grpc_timeout": "1u"}, (4, "context deadline exceeded")),
         ("/test.KV/None", PutRequest(), {}, (12, "unknown method None for service test.KV")),
         ("/other.KV/None", PutRequest(), {}, (12, "unknown service other.KV")),
         ("/test.KV/Echo", PutRequest(), {"grpc_timeout": "soon"}, (13, "malformed grpc-timeout: 'soon'")),
@@ -317,6 +319,19 @@ def test_all_that_send_on_one_stream_go_on_when_the_client_reads_again():
         await client.messages_of(stream_id, 5)
         await client.send(stream_id, framed(PutRequest(key=b"after")))
         await client.messages_of(stream_id, 6)
+
+    with_served(scenario)
+
+
+def test_the_end_of_the_server_ends_a_stream_of_json_with_an_error_line():
+    async def scenario(served: Served) -> None:
+        client = await served.connect()
+        talking = client.begin("/v3/talk", content_type="application/json")
+        await client.send(talking, b"{}\n")
+        await until(lambda: served.desk.sent)
+        [connection] = served.connections
+        connection.stop()
+        assert b"server stopped" in (await client.end_of(talking)).data.splitlines()[-1]
 
     with_served(scenario)
 

@@ -48,11 +48,11 @@ def test_renewals_of_many_clients_go_to_the_log_together_and_all_are_answered(
 
     monkeypatch.setattr(MemoryStorage, "append", count)
     for client, lease in zip(clients, leases, strict=True):
-        client.ask(protocol.WRITE, [keepalive_body([lease])])
+        client.ask(protocol.WRITE, [keepalive_body([0, lease])])
         cluster.run(0.01)
     cluster.run(GATHER_SECONDS + 0.05)
     answers = [reply for client in clients for reply in client.replies()]
-    assert list(map(ttls, answers)) == [[TTL_SECONDS]] * LEASES
+    assert list(map(ttls, answers)) == [[0, TTL_SECONDS]] * LEASES
     seconds = LEASES * 0.01 + GATHER_SECONDS + 0.05
     assert len(appends) <= seconds / GATHER_SECONDS + seconds / 0.5 + 2 and max(appends) >= 5, appends
 
@@ -67,19 +67,29 @@ def test_a_lone_renewal_leaves_at_once() -> None:
     assert cluster.clock.now() - asked_at < GATHER_SECONDS / 2
 
 
+def test_renewals_in_turn_wait_for_no_timer_beside_a_fleet() -> None:
+    cluster = MemoryCluster(4)
+    client, fleet = (cluster.client(cluster.leader()) for _ in range(2))
+    for lease in granted(client):
+        fleet.ask(protocol.WRITE, [keepalive_body([0, lease])])
+        asked_at = cluster.clock.now()
+        assert client.call(protocol.WRITE, [keepalive_body([lease])])[0][2] == [TTL_SECONDS]
+        assert cluster.clock.now() - asked_at < GATHER_SECONDS / 2
+
+
 def test_a_renewal_is_carried_out_in_its_place_among_other_writes() -> None:
     """What a client sends behind it, without waiting, is behind it; and what it sends before is before."""
     cluster = MemoryCluster(5)
     client = cluster.client(cluster.leader())
     [first, second, *_] = granted(client)
     client.call(protocol.WRITE, [keepalive_body([first])])
-    client.ask(protocol.WRITE, [keepalive_body([first])])
+    client.ask(protocol.WRITE, [keepalive_body([0, first])])
     client.ask(protocol.WRITE, [revoke_body(0, 0, 0, first)])
     client.ask(protocol.WRITE, [revoke_body(0, 0, 0, second)])
     client.ask(protocol.WRITE, [keepalive_body([second])])
     cluster.run(0.05)
     renewed, _, _, late = client.replies()
-    assert ttls(renewed) == [TTL_SECONDS] and ttls(late) == [0]
+    assert ttls(renewed) == [0, TTL_SECONDS] and ttls(late) == [0]
 
 
 def test_what_a_leader_held_when_it_lost_its_place_is_answered() -> None:
@@ -89,7 +99,7 @@ def test_what_a_leader_held_when_it_lost_its_place_is_answered() -> None:
     [lease, *_] = granted(client)
     client.call(protocol.WRITE, [keepalive_body([lease])])
     cluster.change(MoveLeader(next(name for name in cluster.names if name != leader)))
-    client.ask(protocol.WRITE, [keepalive_body([lease])])
+    client.ask(protocol.WRITE, [keepalive_body([0, lease])])
     cluster.run(2 * GATHER_SECONDS)
     [reply] = client.replies()
     assert isinstance(reply, Refusal) and reply.code == protocol.NOT_LEADER
