@@ -7,7 +7,7 @@ from typing import NamedTuple
 from kvstore.client import Operation
 from kvstore.errors import SpaceExceeded
 
-SMALL_NODE_MIB = 100  # a start reads one segment of the log whole, however small the store is
+SMALL_NODE_MIB = 128  # a segment of the log, or the appends under way, take 32 MiB however small a store is
 PAGE_BYTES = 32 << 10  # even a node without memory sends an answer of this size
 
 
@@ -36,15 +36,16 @@ class Story:
         self.number = self.lease = self.writes = self.served_mib = 0
 
     def play(self):
-        self.client.history.keep("/kept", 3600)
-        first = self.client.put("/kept/witness", "first").revision
-        self.client.put("/kept/witness", "second")
+        for path in "/kept", "/witness":
+            self.client.history.keep(path, 3600)
+        first = self.client.put("/witness", "first").revision
+        self.client.put("/witness", "second")
         steps = [self.pause, self.kill, self.rebuild, *[self.fill] * self.load.fills]
         for step in [*self.rng.sample(steps, len(steps)), self.restart_all]:
             step()
             self.cluster.settle()
             self.check(step.__name__)
-        assert self.client.prefix("/kept/witness", revision=first).items[0].value == b"first"
+        assert self.client.history.as_of(first, "/witness").get("/witness").value == b"first"
 
     # -- writes ----------------------------------------------------------------------------------------
 

@@ -36,3 +36,10 @@ def test_keys_of_unknown_size_are_deleted(delete, monkeypatch):
 
     monkeypatch.setattr(Client, "usage", fail)
     assert delete("--recursive", "/a").stdout == "deleted 6\n"
+
+
+def test_a_delete_in_a_full_memory_says_that_history_goes(delete, monkeypatch):
+    assert delete("--recursive", "/a/small").stderr == ""
+    status = Client.status(None)._replace(memory_full=("n2",))
+    monkeypatch.setattr(Client, "status", lambda *_, **__: status)
+    assert "the memory of n2 is full" in delete("--recursive", "/a").stderr

@@ -1,11 +1,10 @@
 """A node that runs out of memory raises an alarm, and then the cluster refuses puts."""
 
-import pytest
-
 from kvstore import protocol
 from kvstore.gateway.alarms.memory_alarm import MemoryJudge
 from kvstore.node import store_applier
 from kvstore.process.memory_limit import Memory
+from raft.applier.snapshots import SnapshotExchange
 from tests.harness.memory_cluster import MemoryCluster
 
 MIB = 1 << 20
@@ -31,6 +30,11 @@ def test_a_store_that_has_shrunk_may_grow_again_in_the_memory_that_python_keeps(
 
 def test_puts_are_refused_again_if_they_do_not_fit_into_what_was_freed():
     assert verdicts((900, 200), (900, 20), (930, 50), (965, 85)) == "full well well full"
+
+
+def test_a_second_delete_brings_puts_back_unless_hardly_any_memory_is_left():
+    moments = (900, 200), (900, 20), (965, 85), (965, 20), (1000, 60), (1000, 20)
+    assert verdicts(*moments) == "full well full low full full"
 
 
 def test_an_empty_store_is_refused_while_others_have_the_memory():
@@ -88,16 +92,23 @@ def lagging():
     return cluster, leader, gauge
 
 
-def test_a_snapshot_that_does_not_fit_beside_the_store_is_read_at_the_next_start(monkeypatch):
-    monkeypatch.setattr(store_applier, "MIN_BYTES", 0)
+def test_a_store_makes_room_for_a_snapshot_and_is_neither_read_nor_compared_meanwhile(monkeypatch, caplog):
+    monkeypatch.setattr(store_applier, "MIN_DROPPED_BYTES", 1)
+    held, feed = [], SnapshotExchange.feed
+    monkeypatch.setattr(SnapshotExchange, "feed", lambda *given: held.append(given))
     cluster, leader, gauge = lagging()
     gauge.free_mib = 10
-    with pytest.raises(store_applier.NoRoomForTwoStores, match="start this node again"):
-        cluster.run(3.0)
-    cluster.crash("n3")
-    cluster.start("n3")
-    cluster.run(2.0)
-    assert cluster.status("n3")["revision"] == cluster.status(leader)["revision"]
+    cluster.run(3.0)
+    assert cluster.status("n3")["keys"] == 0 and "event=reads_paused" in caplog.text
+    reader, read = cluster.client("n3"), [protocol.range_body(b"old")]
+    reader.ask(protocol.STALE_READ, read)
+    cluster.run(1.0)
+    assert [each.code for each in reader.replies()] == [protocol.OVERLOADED]
+    while held:
+        feed(*held.pop())
+        cluster.run(2.0)
+    assert reader.call(protocol.STALE_READ, read) == cluster.client(leader).call(protocol.READ, read)
+    assert "event=divergence" not in caplog.text
 
 
 def test_a_restored_store_shares_the_records_that_have_not_changed():
