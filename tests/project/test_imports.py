@@ -85,6 +85,10 @@ TABLE = {
         ("raft.core", "raft.disk", "raft.storage", "raft.state_machine", "raft.fence_mark"),
         PURE | {"errno", "fcntl", "logging", "os", "pathlib", "resource"},
     ),
+    # The real file system closes a deleted file in a thread, which shares nothing but that descriptor.
+    "raft/disk/file_system.py": Room(
+        ("raft.storage",), PURE | {"errno", "fcntl", "os", "pathlib", "resource", "signal", "threading"}
+    ),
     "raft/replication": Room(
         ("actors", "raft.core", "raft.replication", *RAFT_INTERFACES, *RAFT_MESSAGES), ACTOR
     ),
