@@ -50,7 +50,7 @@ class Site:
 
 
 @contextlib.contextmanager
-def _site(chosen: argparse.Namespace, rows: Sequence[Row]) -> Iterator[Site]:
+def site_for(chosen: argparse.Namespace, rows: Sequence[Row]) -> Iterator[Site]:
     trials = [trial for row in rows for trial in (row.ours, row.base)]
     with data_directory(chosen.directory) as directory, contextlib.ExitStack() as stack:
         site = Site(directory.resolve(), {"assent": chosen.assent})
@@ -198,7 +198,7 @@ def measured_parts(
     measure: Callable[[Site, Sequence[Row], argparse.Namespace], list[Measured]],
 ) -> dict[str, Part]:
     began_at = time.time()
-    with _site(chosen, rows) as site:
+    with site_for(chosen, rows) as site:
         for reason in site.left_out:
             say(f"Left out: {reason}.")
         rounds = f"Medians of {chosen.rounds} rounds" if chosen.rounds > 1 else "One round"
@@ -216,16 +216,20 @@ def measured_parts(
     return parts
 
 
+def prepare_process() -> None:
+    end_orderly()
+    keep_bytecode()
+    for name in [name for name in os.environ if name.startswith(("ASSENT_", "ETCD_"))]:
+        del os.environ[name]  # these would change the settings of the servers
+
+
 def conduct(
     chosen: argparse.Namespace,
     run: Callable[[argparse.Namespace], dict[str, Part]],
     complaints: Callable[[Sequence[Measured]], Iterable[str]] = lambda _: (),
 ) -> int:
     """Runs a benchmark, writes and prints its results, and returns the exit code."""
-    end_orderly()
-    keep_bytecode()
-    for name in [name for name in os.environ if name.startswith(("ASSENT_", "ETCD_"))]:
-        del os.environ[name]  # these would change the settings of the servers
+    prepare_process()
     try:
         parts = run(chosen)
     except Failed as failure:
