@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvstore.errors import MaybeApplied, NotApplied, Unreachable
+from kvstore.errors import MaybeApplied, NotApplied, RequestRefused, Unreachable
 
 
 class ClusterMismatch(NotApplied):
@@ -36,6 +36,11 @@ class KeyRefused(Unreachable):
     def __init__(self, endpoints: tuple[str, ...], reason: str) -> None:
         super().__init__(endpoints, reason)
         self.args = (f"{', '.join(endpoints)} refused this client: {reason}",)
+
+
+def is_outage(error: BaseException) -> bool:
+    """Whether the cluster did not serve a call, and may do so later."""
+    return isinstance(error, Unreachable | RequestRefused) and not isinstance(error, KeyRefused)
 
 
 class RevisionWentBack(MaybeApplied):

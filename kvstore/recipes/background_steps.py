@@ -15,6 +15,7 @@ from kvstore.client.callbacks import not_awaited
 from kvstore.client.engine.watch import Phase
 from kvstore.client.fork import notice_fork, register
 from kvstore.client.logger import log_callback
+from kvstore.client.signals import ends_program
 from kvstore.client.steps import FOREVER, FaceStep, Steps
 from kvstore.recipes.recipe_base import is_awaited
 
@@ -165,7 +166,7 @@ class OffLoop(FaceStep):
 class CallBack(FaceStep):
     """A step: calls a function of the program, and returns its result.
 
-    Whatever the function raises is logged. Only Ctrl-C and the end of this very task pass.
+    Whatever the function raises is logged. Only a signal's exit and the end of this very task pass.
     """
 
     __slots__ = ("arguments", "function", "name")
@@ -179,7 +180,7 @@ class CallBack(FaceStep):
         try:
             return not_awaited(self.function(*self.arguments))
         except BaseException as error:
-            if is_ctrl_c(error):
+            if ends_program(error):
                 raise
             log_callback(self.name)
             return None
@@ -194,12 +195,7 @@ class CallBack(FaceStep):
         except BaseException as error:
             is_cancelled = isinstance(error, asyncio.CancelledError) and task.cancelling() > cancellations
             is_collected = asyncio.current_task(task.get_loop()) is not task
-            if is_cancelled or is_collected or is_ctrl_c(error):
+            if is_cancelled or is_collected or ends_program(error):
                 raise
             log_callback(self.name)
             return None
-
-
-def is_ctrl_c(error: BaseException) -> bool:
-    """Signals reach only the main thread. Anywhere else, the program's own code has raised this."""
-    return isinstance(error, KeyboardInterrupt) and threading.current_thread() is threading.main_thread()

@@ -116,6 +116,7 @@ class _Member(Place):
     """A member's place. Its turn comes when the round begins."""
 
     is_in_line = False
+    is_counted = True
     round = 0  # the revision at which the round began
 
     def __init__(
@@ -130,10 +131,10 @@ class _Member(Place):
         while not (yield from self._join_next(seconds_left)):
             former = yield from _end_round(self._name, self._answer_seconds(seconds_left()))
             if former is not None:
-                yield self._change_of_round(former.mod_revision, seconds_left)
+                yield from self._await_round(former.mod_revision, seconds_left)
         yield from self._count_members(seconds_left)
         while not (yield from self._has_begun(seconds_left)):
-            yield self._change_of_round(self.revision, seconds_left)
+            yield from self._await_round(self.revision, seconds_left)
 
     def _wait_for_slot(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """The slot has the member's lease, and ends with it."""
@@ -147,14 +148,12 @@ class _Member(Place):
     def leave(self) -> Steps[None]:
         yield from _end_round(self._name, self._timeout_seconds)
 
-    def _change_of_round(self, revision: int, seconds_left: Callable[[], float]) -> Change:
-        """The next change of the round's key. Raises RoundNotBegun if no time is left."""
+    def _await_round(self, revision: int, seconds_left: Callable[[], float]) -> Steps[bool]:
+        """Waits for the next change of the round's key. Raises RoundNotBegun if no time is left."""
         seconds = seconds_left()
         if seconds <= 0:
             raise RoundNotBegun(self._name)
-        most_seconds = min(seconds, self._lease.remaining())
-        key = self._name + b"/round"
-        return Change(key, revision + 1, self._answer_seconds(seconds), most_seconds, puts=True)
+        return self._await(Change(self._name + b"/round", revision + 1, puts=True), seconds)
 
     def _join_next(self, seconds_left: Callable[[], float]) -> Steps[bool]:
         """Joins the next round. Returns False while the previous round continues."""

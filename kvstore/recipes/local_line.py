@@ -23,11 +23,12 @@ _lines: WeakValueDictionary[Hashable, Any] = WeakValueDictionary()  # a line las
 class Caller:
     """One call of a recipe's method."""
 
-    __slots__ = ("bell", "is_sent_away", "thread", "until")
+    __slots__ = ("bell", "is_sent_away", "thread", "until", "wait_seconds")
 
-    def __init__(self, client: Any, until: float = FOREVER) -> None:
+    def __init__(self, client: Any, until: float = FOREVER, wait_seconds: float = FOREVER) -> None:
         self.bell = Bell(client)
         self.until = until  # the end of its patience, by the clock of the recipe
+        self.wait_seconds = wait_seconds  # its whole patience
         self.is_sent_away = False
         self.thread = threading.get_ident()
 

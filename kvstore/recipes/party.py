@@ -22,6 +22,8 @@ from kvstore.recipes.lease_holding_base import Holding
 class Membership(Place):
     """A place that nobody has to wait for."""
 
+    is_patient = False
+
     def _spans(self) -> tuple[()]:
         return ()
 

@@ -58,6 +58,7 @@ _PAGE_KEYS: Final = 100
 _MIN_SECONDS: Final = 0.05  # between two looks for a delayed job, so that one that cannot move costs little
 _KNOWS_DELAYS: Final = b"delays"  # the value of a worker that waits; those of version 0.2 have none
 _STAND_IN_SECONDS: Final = 1.0  # how often the worker behind one of version 0.2 looks for delayed jobs
+_STALL_SECONDS: Final = 10.0  # how long a free job lies if the first in line was killed
 _MAX_MOVES: Final = 200  # transactions that move delayed jobs before one look
 _UNDO_SECONDS: Final = 2.0  # for each request that takes back the attempt of an unused claim
 _NO_OUTCOME: Final = "its last worker died, lost its claim or gave the job back"
@@ -82,7 +83,7 @@ class Queue(Recipe[Face]):
     that worker loses its claim. Each worker follows its own options.
 
     A delayed job returns to its place in the order when the clock of a worker says that it is due. Only the
-    first waiting worker watches for jobs: if it is killed, the others may wait for `ttl_seconds`, too. If
+    first waiting worker watches for jobs: if it is killed, the others find a job within 10 seconds. If
     more than 10 000 jobs become due together, a take() considers those that were due first.
 
     A put takes up to 128 values. A job with a delay or a limit of attempts has at most 1 555 000 bytes. A
@@ -260,7 +261,8 @@ class Job(Held[Face]):
     def done(self) -> Steps[None]:
         """Deletes the job. Raises NotHeld, and leaves it to others, if the claim was lost.
 
-        After any other error, the job may still exist, and then another worker gets it.
+        It waits for the cluster as long as the claim lasts. After any other error, the job may still exist,
+        and then another worker gets it.
         """
         try:
             yield from self._delete()
@@ -293,11 +295,17 @@ class Job(Held[Face]):
             yield from self._end_claim()
 
     def _delete(self) -> Steps[None]:
-        yield from self._change((), Operation.delete(self.key), *self._queue._places.forget(self._id))
+        """Outlasts an outage for as long as the claim does, because the work would be done again."""
+        seconds = max(self._held.remaining(), self._client.lowlevel.timeout_seconds)
+        changes = Operation.delete(self.key), *self._queue._places.forget(self._id)
+        yield from self._change((), *changes, seconds=seconds)
         self._is_over = True
 
-    def _change(self, compares: tuple[Compare, ...], *changes: Operation) -> Steps[None]:
-        if self._is_given_up or not (yield from commit((self.is_held(), *compares), changes)).succeeded:
+    def _change(
+        self, compares: tuple[Compare, ...], *changes: Operation, seconds: float | None = None
+    ) -> Steps[None]:
+        tree = Tree((self.is_held(), *compares), changes)
+        if self._is_given_up or not (yield Ask(transaction_call(tree), seconds)).succeeded:
             raise NotHeld(self._held.key)
 
     def _tried_key(self) -> bytes:
@@ -416,10 +424,11 @@ class _Claim(Place):
             return
         if seconds_left() > 0:
             with suppress(HeldByAnother):
-                yield from self._wait_in_line(seconds_left)
+                if (yield from self._wait_in_line(seconds_left)):
+                    return
                 while not (yield from self._claim_free(seconds_left)):
                     change = Change(self._places.watched, self.revision + 1, is_prefix=True, puts=True)
-                    yield self._bounded(change, seconds_left(), self._due_seconds)
+                    yield from self._bounded(change, seconds_left(), self._due_seconds)
                 return
         elif not self._saw_free:
             raise HeldByAnother(self._places.jobs)
@@ -431,22 +440,27 @@ class _Claim(Place):
             attempts += 1
             yield pause_after(2 * attempts)
 
-    def _wait_in_line(self, seconds_left: Callable[[], float]) -> Steps[None]:
-        """A worker of version 0.2 does not know delayed jobs, so the one behind it moves them."""
+    def _wait_in_line(self, seconds_left: Callable[[], float]) -> Steps[bool]:
+        """Returns False at the head of the line, and True with a job that those before it have left lying.
+
+        A worker of version 0.2 does not know delayed jobs, so the one behind it moves them.
+        """
         yield from self.join(seconds_left)
         while before := (yield from self._those_before(seconds_left())):
-            change, most_seconds = Change(before[0].key, self.revision + 1), math.inf
+            change, most_seconds = Change(before[0].key, self.revision + 1), _STALL_SECONDS
             if before[0].value != _KNOWS_DELAYS:
                 yield from self._move_due(seconds_left)
                 most_seconds = _STAND_IN_SECONDS
-            yield self._bounded(change, seconds_left(), most_seconds)
+            is_long = self._lease.remaining() > _STALL_SECONDS  # or a dead worker's place ends as soon
+            has_moved = yield from self._bounded(change, seconds_left(), most_seconds)
+            if is_long and not has_moved and (yield from self._claim_free(seconds_left)):
+                return True
+        return False
 
-    def _bounded(self, change: Change, seconds_left: float, most_seconds: float) -> Change:
-        """Waits no longer than the lease certainly lasts, so that a lost place is noticed."""
+    def _bounded(self, change: Change, seconds_left: float, most_seconds: float) -> Steps[bool]:
         if seconds_left <= 0:
             raise HeldByAnother(self._places.jobs)
-        wait_seconds = min(seconds_left, most_seconds, self._lease.remaining())
-        return change._replace(timeout_seconds=self._answer_seconds(seconds_left), wait_seconds=wait_seconds)
+        return self._await(change, seconds_left, most_seconds)
 
     def _move_due(self, seconds_left: Callable[[], float]) -> Steps[None]:
         with suppress(SpaceExceeded):  # the free jobs go first, which makes room

@@ -5,7 +5,7 @@ to come and of some before them, in milliseconds since 1970, in order and separa
 it, finds the earliest free turn, and adds that time if the key is unchanged. Then it waits by its own clock,
 so no client wakes another.
 
-Only the first caller of a client books. So a backlog is not in the key, and ends with its process. A booking
+Only the first caller of a client books. So a killed backlog leaves one turn in the key, unused. A booking
 belongs to the line: if its caller gives up, the next one has it, and the last one removes the time again.
 
 The first number of the key is negative, and says how many past times to keep: the highest limit of any
@@ -23,13 +23,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.arguments import Seconds, to_seconds, wrong
-from kvstore.client.errors import KeyRefused
+from kvstore.client.errors import is_outage
 from kvstore.client.faces import Face, both_faces
 from kvstore.client.locks.decorator import Function, around
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Ask, Finish, Send, Sleep, Steps
-from kvstore.errors import AssentError, NotApplied, RequestRefused, Unreachable
+from kvstore.errors import AssentError, NotApplied
 from kvstore.recipes.local_line import Caller, Line
 from kvstore.recipes.recipe_base import (
     Deadline,
@@ -90,6 +90,8 @@ class RateLimit(Recipe[Face]):
     If clients name different limits, each applies its own to the turns of all, from its first turn on. The
     key keeps as many times as the highest limit ever needed. Deleting the key resets the limit for new
     calls. Those that already wait go on only after the turn that their client has booked.
+
+    The key never expires. With a limit for each user, delete the keys of users that have left.
     """
 
     def __init__(
@@ -129,11 +131,15 @@ class RateLimit(Recipe[Face]):
         seen = yield from read(self._name)  # before the line, so that each new caller learns of an outage
         deadline = Deadline(self._client, max(0.0, wait_seconds) + self._client.lowlevel.timeout_seconds)
         now = yield from _now_ms()
-        caller = Caller(self._client, now + 1000 * wait_seconds)
+        caller = Caller(self._client, now + 1000 * wait_seconds, max(0.0, wait_seconds))
+        if wait_seconds < math.inf and self._free_turn(_parsed(seen)[1], now) > max(now, caller.until):
+            return False
         line = yield from self._line(seen)
         try:
             with line.mutex:
                 if line.is_asleep and self._earliest(line.booked, len(line)) > caller.until:
+                    return False
+                if self._is_crowded(line, caller):
                     return False
                 known = [] if len(line) else [seen]
                 line.join(caller)
@@ -148,6 +154,15 @@ class RateLimit(Recipe[Face]):
             raise
         yield from self._leave(line, caller)
         return has_turn
+
+    def _is_crowded(self, line: _Line, caller: Caller) -> bool:
+        """Whether those in line want all turns that the caller could wait for. That bounds a line which is
+        too slow to fill the key."""
+        turns = self._limit * (1 + 1000 * caller.wait_seconds / self._period_ms)
+        return (
+            len(line) > turns
+            and sum(each.wait_seconds >= caller.wait_seconds for each in line.callers()) > turns
+        )
 
     def _line(self, seen: KeyValue | None) -> Steps[_Line]:
         """Returns the line to join. If the key was deleted under a line, a new one takes the new callers."""
@@ -213,6 +228,9 @@ class RateLimit(Recipe[Face]):
             times.remove(line.booked[-1])
         turn = self._free_turn(times, now)
         if turn > max(now, caller.until):
+            for other in line.callers()[1:]:  # or each would ask for the same answer, one after the other
+                if turn > other.until:
+                    line.send_away(other)
             return False
         insort(times, turn)
         most = max(most, self._limit)
@@ -230,8 +248,7 @@ class RateLimit(Recipe[Face]):
             result = yield Finish(begun)
         except AssentError as error:
             line.asked, line.booked = None, []  # a turn may be wasted
-            is_outage = isinstance(error, Unreachable | RequestRefused) and not isinstance(error, KeyRefused)
-            if not is_outage or (yield from _now_ms()) >= until:
+            if not is_outage(error) or (yield from _now_ms()) >= until:
                 raise
             yield Sleep(_AGAIN_SECONDS)
             return []

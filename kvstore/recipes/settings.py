@@ -19,9 +19,9 @@ from kvstore.client.history.log import log_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history.stamps import stamps_call
 from kvstore.client.logger import client_log
+from kvstore.client.signals import ends_program
 from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, NotApplied
-from kvstore.recipes.background_steps import is_ctrl_c
 from kvstore.recipes.cache import Cache, Changes, Items
 from kvstore.recipes.cache_file import FileName, State
 from kvstore.recipes.callback_queue import CallbackQueue
@@ -313,8 +313,8 @@ class _Validated(Cache[Face]):
         try:
             model = keys.fitted(partial(self._make, keys))
         except BaseException as error:  # also of a validator, or of another source
-            # The caller of start() is there to take a SystemExit, which may be that of a signal handler.
-            if is_ctrl_c(error) or (isinstance(error, SystemExit) and self._is_starting()):
+            # The caller of start() is there to take a SystemExit of a validator.
+            if ends_program(error) or (isinstance(error, SystemExit) and self._is_starting()):
                 raise
             return describe(error)
         self._valid = _Valid(model, revision, items.copy())

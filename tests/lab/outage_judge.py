@@ -40,6 +40,16 @@ class Leased:
     dead_since: float = math.inf  # no renewal comes after this time
 
 
+class Waited(NamedTuple):
+    """A wait without a deadline, whose waiter had a place."""
+
+    kind: str
+    freed_at: float  # no turn may come before
+    ended_at: float
+    error: str = ""  # the name of its class
+    has_same_lease: bool = True
+
+
 @dataclass(slots=True)
 class Facts:
     pulses: list[Pulse] = field(default_factory=list)  # in their order
@@ -53,6 +63,7 @@ class Facts:
     reads: dict[str, list[tuple[float, int]]] = field(default_factory=dict)  # by node: time and revision
     topics: dict[str, list[tuple[float, int]]] = field(default_factory=dict)  # likewise
     left: list[str] = field(default_factory=list)  # leases that stayed after all programs had let go
+    waits: list[Waited] = field(default_factory=list)
 
 
 class Clocks:
@@ -76,6 +87,9 @@ class Clocks:
     def at_most(self, since: float, until: float) -> float:
         out = (min(until, ended) - max(since, begun) for begun, ended in self._outages)
         return until - since - sum(seconds for seconds in out if seconds > 0)
+
+    def is_out(self, at: float) -> bool:
+        return any(begun < at < ended for begun, ended in self._outages)
 
     def around(self, revision: int) -> tuple[float, float]:
         """Returns a time before this revision was made, and one after."""
@@ -114,6 +128,18 @@ def no_lost_job(facts: Facts, _: Clocks) -> Iterator[str]:
             yield f"the job {key!r} was deleted at revision {revision}, and no worker had finished it"
 
 
+def no_ended_wait(facts: Facts, clocks: Clocks) -> Iterator[str]:
+    """Only a cluster that serves can deny a waiter's lease."""
+    for each in facts.waits:
+        if each.error:
+            if each.error != "NotHeld" or clocks.is_out(each.ended_at):
+                yield f"the waiter of a {each.kind} ended with {each.error}"
+        elif each.ended_at < each.freed_at:
+            yield f"the waiter of a {each.kind} passed before its turn"
+        elif not each.has_same_lease:
+            yield f"the waiter of a {each.kind} took a second place"
+
+
 def no_past(facts: Facts, clocks: Clocks) -> Iterator[str]:
     """A node repeats no event and serves no older revision, except for the last moments before a crash."""
     for what, by_node, find in (("served", facts.reads, bisect_right), ("sent", facts.topics, bisect_left)):
@@ -134,6 +160,7 @@ CHECKS: Final[dict[str, Callable[[Facts, Clocks], Iterator[str]]]] = {
     "early end": no_early_end,
     "endless lease": no_endless_lease,
     "lost job": no_lost_job,
+    "ended wait": no_ended_wait,
     "past": no_past,
 }
 

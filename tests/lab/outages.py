@@ -174,9 +174,9 @@ def main() -> int:
         facts = trial.facts
         seen = sum(map(len, [*facts.reads.values(), *facts.topics.values()]))
         print(f"seed {seed}: {', '.join(trial.story)}")
-        print(
-            f"  {len(facts.leases)} leases, {len(facts.jobs)} jobs, {seen} local reads and events", flush=True
-        )
+        counts = f"{len(facts.leases)} leases, {len(facts.jobs)} jobs, {len(facts.waits)} waits"
+        denied = sum(bool(each.error) for each in facts.waits)
+        print(f"  {counts} ({denied} without a turn), {seen} local reads and events", flush=True)
         if complaints:
             again = f"again: {parser.prog} --minutes 0 --seed {seed}"
             print(*(f"  {each}" for each in (*complaints, f"logs: {directory}", again)), sep="\n", flush=True)

@@ -1,16 +1,16 @@
 """The programs that live through the outages of a trial, each in a thread. They record facts, and judge none.
 
-Holders, registrations and workers use both clients. Their clients stay open and idle after their work, so
-that what is left of their leases shows what a client has not cleared away.
+Holders, waiters, registrations and workers use both clients. Their clients stay open and idle after their
+work, so that what is left of their leases shows what a client has not cleared away.
 """
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import suppress
-from itertools import count
+from itertools import count, cycle
 from random import Random
 from time import monotonic
 from typing import Any, Final
@@ -22,12 +22,12 @@ from kvstore.client import AssentError, Client
 from kvstore.client.ops.kv import key_call
 from kvstore.recipes import Queue, Registry
 from tests.kvstore.recipes.faces import FACES, Face, in_thread
-from tests.lab.outage_judge import Facts, Leased, Pulse
+from tests.lab.outage_judge import Facts, Leased, Pulse, Waited
+from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up, leases_of
 
 BASE: Final = "/held"
 PULSE: Final = b"/pulse"
 TTLS: Final = 2, 3, 5, 10, 15
-LONG_TTL: Final = 3600  # such a lease ends in a trial only if its client revokes it
 STEP_SECONDS: Final = 0.05
 PATIENT_SECONDS: Final = 60.0  # longer than an outage
 
@@ -44,11 +44,14 @@ class Residents:
         for node, endpoint in endpoints.items():
             self._observers.append(in_thread(self._read, blocking.client([endpoint]), node, endpoint))
             self._observers.append(in_thread(self._subscribe, node, ports[node]))
+        self._rival = blocking.client(timeout_seconds=3 * PATIENT_SECONDS)
+        self._kinds = {face: cycle(rng.sample([*WAITS], len(WAITS))) for face in self._faces}
         self._working = [self._repeat(self._die, blocking, 1.0)]
         for face in self._faces:
             self._working += [self._repeat(self._hold, face, seconds) for seconds in (0.5, 1.0, 5.0)]
             self._working += [self._repeat(self._register, face, seconds) for seconds in (1.0, 5.0)]
             self._working += [self._repeat(self._work, face, PATIENT_SECONDS) for _ in range(2)]
+            self._working += [self._repeat(self._wait, face, seconds) for seconds in (0.5, 1.0, 1.0, 5.0)]
 
     def let_go(self) -> None:
         """All programs end their blocks. This raises what no outage explains."""
@@ -136,6 +139,25 @@ class Residents:
             self._facts.jobs[job.value] = True
 
         face.within(face.begin(jobs.take, wait_seconds=1.0).result(), work).result()
+
+    def _wait(self, face: Face, client: Any, name: str, rng: Random) -> None:
+        """Waits without a deadline for a rival, which lets go at any time, also in an outage."""
+        kind, name = next(self._kinds[face]), f"{name}/{rng.getrandbits(32):x}"
+        ended: Future[float] = Future()
+        with held_up(kind, self._rival, name, ended.done):
+            waiting = face.begin(WAITS[kind], client, name, rng.choice(TTLS))
+            waiting.add_done_callback(lambda _: ended.set_result(monotonic()))
+            while not ((leases := leases_of(client)) or kind == "barrier"):
+                if wait([ended], STEP_SECONDS).done:
+                    break
+            self._is_done.wait(rng.uniform(0.0, rng.choice((2.0, 20.0))))
+            freed_at = monotonic()
+        waited = Waited(kind, freed_at, ended.result(3 * PATIENT_SECONDS))
+        if (error := waiting.exception()) is None:
+            self._facts.waits.append(waited._replace(has_same_lease={*leases_of(client)} <= {*leases}))
+        elif leases or kind == "barrier":  # otherwise its first contact has failed
+            self._facts.waits.append(waited._replace(error=type(error).__name__))
+        face.begin(end_turn, waiting.result()).result()
 
     # -- who only looks --------------------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ import pytest
 
 from kvstore.recipes.lease_holding_base import Held
 from tests.lab import outages, residents
-from tests.lab.outage_judge import CHECKS, Facts, Leased, Pulse, complaints_of
+from tests.lab.outage_judge import CHECKS, Facts, Leased, Pulse, Waited, complaints_of
 from tests.lab.outages import trial_in
 
 
@@ -20,6 +20,7 @@ def honest() -> Facts:
     facts = Facts([Pulse(at - 0.01, at, round(at * 10)) for at in times], [(20.0, 39.9)], [("n1", 20.0)])
     facts.leases = {1: Leased("dead key", 10, 18.0, dead_since=18.0), 2: Leased("lock", 10, 19.0, 41.0)}
     facts.jobs = {b"job": True}
+    facts.waits = [Waited("lock", 30.0, 41.0), Waited("queue", 70.0, 60.0, "NotHeld")]
     facts.deletions = [(530, b"/dead", b"", 1), (411, b"/lock", b"", 2), (600, b"/job", b"job", 0)]
     last_second_again = [(10.0, 100), (19.9, 199), (40.0, 190), (40.1, 199), (41.0, 410)]
     facts.reads, facts.topics = {"n1": [*last_second_again, (42.0, 410)]}, {"n1": last_second_again}
@@ -39,6 +40,15 @@ FAULTS: dict[str, tuple[str, Callable[[Facts], object]]] = {
     "extra time adds up": ("endless lease", lambda facts: facts.deletions.append((800, b"/k", b"", 1))),
     "nothing is cleared away": ("endless lease", lambda facts: facts.left.append("a lease")),
     "a stopped job is deleted": ("lost job", lambda facts: facts.jobs.update({b"job": False})),
+    "an outage ends a wait": (
+        "ended wait",
+        lambda facts: facts.waits.append(Waited("lock", 50, 30, "NotHeld")),
+    ),
+    "one passes alone": ("ended wait", lambda facts: facts.waits.append(Waited("double barrier", 50, 41))),
+    "a waiter begins anew": (
+        "ended wait",
+        lambda facts: facts.waits.append(Waited("lock", 30, 41, "", False)),
+    ),
     "a read goes far back": ("past", lambda facts: facts.reads["n1"].insert(2, (39.0, 50))),
     "an old event comes again": ("past", lambda facts: facts.topics["n1"].insert(2, (39.0, 100))),
     "a clean stop repeats a second": ("past", lambda facts: facts.crashes.clear()),

@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from types import FrameType
@@ -59,6 +60,7 @@ def check_command(command: tuple[str, ...]) -> None:
 
 
 _SEARCH_SECONDS = 0.5  # for descendants, before a signal: nobody adopts them once their parent has ended
+_LOOK_SECONDS = 0.05  # between two looks at a group that is ending
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _PASSED_ON = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
@@ -134,12 +136,12 @@ class ChildCommand:
             raise
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
         """Asks the group to end, and kills what is left of it after the grace period.
 
         So it does with descendants outside the group, as under `timeout`, unless the command has ended.
         """
-        from kvstore.cli.data.descendants import outside_group, signal_all, signal_kept
+        from kvstore.cli.data.descendants import has_living, is_alive, outside_group, signal_all, signal_kept
         from kvstore.client_lease_clock import lease_now
 
         leader, found = self.process.pid, {}
@@ -149,11 +151,24 @@ class ChildCommand:
         else:
             self._signal(signal.SIGTERM)
         outside = outside_group(leader, found)
-        with suppress(subprocess.TimeoutExpired):
-            self.process.wait(self._grace_seconds)
-        self._signal(signal.SIGKILL)
-        signal_kept(outside, signal.SIGKILL)
-        self.process.wait()
+        kill_at = lease_now() + self._grace_seconds
+
+        def wait() -> None:
+            with suppress(subprocess.TimeoutExpired):
+                self.process.wait(max(0.0, kill_at - lease_now()))
+            while lease_now() < kill_at and (any(map(is_alive, outside)) or has_living(leader)):
+                time.sleep(_LOOK_SECONDS)
+
+        try:
+            wait()
+        except (SystemExit, KeyboardInterrupt):
+            if kind is not KeyboardInterrupt:  # only who presses Ctrl-C again wants no grace
+                wait()
+            raise
+        finally:
+            self._signal(signal.SIGKILL)
+            signal_kept(outside, signal.SIGKILL)
+            self.process.wait()
 
     def exit_code(self) -> int | None:
         """Returns the exit code as a shell shows it, or None while the command runs."""

@@ -159,6 +159,17 @@ def outside_group(leader: int, groups: dict[int, int]) -> list[psutil.Process]:
     return found
 
 
+def is_alive(process: psutil.Process) -> bool:
+    return process.is_running() and _parent_and_group(process.pid) is not None
+
+
+def has_living(group: int) -> bool:
+    """Unlike has_members(), leaves out those that have ended, which a container may never collect."""
+    if not has_members(group):
+        return False
+    return not _sees_own_processes() or any(_search(group, ()))
+
+
 def signal_kept(processes: Iterable[psutil.Process], number: int) -> None:
     for process in processes:
         with suppress(psutil.Error):

@@ -8,8 +8,8 @@ then relies on its lease.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Generator
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
@@ -170,20 +170,34 @@ class AsyncLeaseKeeper(Keeper):
             self._timer_at = at
             self._timer = asyncio.get_running_loop().call_later(seconds_to_wait(at), self._on_timer)
 
+    @contextmanager
+    def _then_set_timer(self) -> Iterator[None]:
+        """Also if a signal's handler raises, because the program may live on."""
+        try:
+            yield
+            self._set_timer(self._renewal.next_at())
+        except BaseException:
+            self._renewal.restart()
+            self._set_timer(lease_now() + PAUSE_SECONDS if self._renewal else None)
+            raise
+
     def _on_timer(self) -> None:
+        with self._then_set_timer():
+            self._renew_due()
+
+    def _renew_due(self) -> None:
         now = lease_now()
         report_lost(self._renewal.overdue(now))
         if batch := self._renewal.due(now):
             call = background_renewal_call([held.id for held in batch])
             renewing = self._client._ask(call, self._renewal.answer_seconds(now))
             renewing.add_done_callback(partial(self._on_answer, batch, now))
-        self._set_timer(self._renewal.next_at())
 
     def _on_answer(self, batch: list[Held], asked_at: float, renewing: asyncio.Future[LeasesRenewed]) -> None:
         answer: LeasesRenewed | None = None
-        try:
-            answer = renewing.result()
-        except AssentError as error:
-            client_log().debug("event=keepalive_failed leases=%d error=%r", len(batch), error)
-        report_lost(self._renewal.on_answer(batch, answer, asked_at, lease_now()))
-        self._set_timer(self._renewal.next_at())
+        with self._then_set_timer():
+            try:
+                answer = renewing.result()
+            except AssentError as error:
+                client_log().debug("event=keepalive_failed leases=%d error=%r", len(batch), error)
+            report_lost(self._renewal.on_answer(batch, answer, asked_at, lease_now()))

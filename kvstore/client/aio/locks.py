@@ -116,11 +116,11 @@ class AsyncLock(BaseLock):
         if (hold := self._nest(origin)) is not None:
             return hold
         loop, seconds = asyncio.get_running_loop(), self._holders.terms.wait_seconds
-        deadline, steps = loop.time() + seconds, self._refuse()
+        deadline, steps, ended = loop.time() + seconds, self._refuse(), self._holders.ended
         with suppress(TimeoutError):
             async with asyncio.timeout(min(seconds, FOREVER)):
                 await self._holders.turn.acquire()
-            steps = self._acquire(origin, lambda: deadline - loop.time())
+            steps = self._acquire(origin, lambda: deadline - loop.time(), ended)
         return await self._client.lowlevel.run(steps)
 
     async def release(self) -> None:

@@ -217,7 +217,11 @@ async def _call(name: str, function: Callable[..., object], argument: object) ->
         result = function(argument)
         if isinstance(result, Awaitable):
             await result
-    except (Exception, SystemExit):
+    except (Exception, SystemExit) as error:
+        from kvstore.client.signals import ends_program
+
+        if ends_program(error):
+            raise
         log_callback(name)
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, Self
 from kvstore.client.arguments import Seconds
 from kvstore.client.callbacks import call_back
 from kvstore.client.engine.given_up import ANSWER_SECONDS, PAUSE_SECONDS
-from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal, report_lost
+from kvstore.client.engine.keepalive import BaseLease, Held, Keeper, LeaseRenewal
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import background_renewal_call, revoke_call
@@ -69,6 +69,12 @@ class Lease(BaseLease):
             self._give_up()
 
 
+def _report(lost: list[Held]) -> None:
+    for held in lost:
+        with suppress(SystemExit, KeyboardInterrupt):  # of `on_lost`: it would end the renewal of all others
+            held.on_lost()
+
+
 class LeaseKeeper(Keeper):
     """Renews the leases of one client. It has a thread while any lease is held.
 
@@ -81,13 +87,15 @@ class LeaseKeeper(Keeper):
         self._later: dict[int, tuple[float, Callable[[], None]]] = {}  # by lease
         self._wakes_at = self._asked_at = self._used_at = 0.0
         self._renewal = LeaseRenewal()
-        self._changed = threading.Condition()  # guards _renewal and _given_up
+        # `with` on a Condition runs Python code, in which an interrupt would leave the mutex locked.
+        self._mutex = threading.RLock()  # guards _renewal and _given_up
+        self._changed = threading.Condition(self._mutex)
         self._is_clearing = False  # the second thread runs
         self._thread: threading.Thread | None = None
         self._is_closed = False
 
     def hold(self, held: Held) -> None:
-        with self._changed:
+        with self._mutex:
             if self._is_closed:
                 raise ClientClosed
             if self._thread is None:
@@ -98,7 +106,7 @@ class LeaseKeeper(Keeper):
             self._wake_by(held.due_at)
 
     def release(self, held: Held) -> None:
-        with self._changed:
+        with self._mutex:
             self._renewal.release(held)
             self._later.pop(held.id, None)
             self._used_at = lease_now()
@@ -107,7 +115,7 @@ class LeaseKeeper(Keeper):
     def give_up(self, lease: int, grant: Call | None = None) -> None:
         if sys.is_finalizing():  # no thread starts any more
             return
-        with self._changed:
+        with self._mutex:
             if self._is_closed:
                 return
             self._given_up.add(lease, grant)
@@ -120,12 +128,12 @@ class LeaseKeeper(Keeper):
 
     def _clear_away(self) -> None:
         while True:
-            with self._changed:
+            with self._mutex:
                 if not (batch := self._given_up.batch()):
                     self._is_clearing = False
                     return
             outcomes = self._revoke_all(batch)
-            with self._changed:
+            with self._mutex:
                 settled = [*map(self._given_up.settle, batch, outcomes)]
             if not all(settled):
                 time.sleep(PAUSE_SECONDS)
@@ -146,18 +154,18 @@ class LeaseKeeper(Keeper):
 
     def call_later(self, lease: int, seconds: float, function: Callable[[], None]) -> None:
         """Lets the thread call a function, unless this lease is released before."""
-        with self._changed:
+        with self._mutex:
             self._later[lease] = (at := lease_now() + seconds), function
             self._wake_by(at)
 
     def _wake_by(self, at: float) -> None:
         if at < self._wakes_at:
+            self._changed.notify_all()  # first, so that the next caller repeats it after an interrupt
             self._wakes_at, self._asked_at = 0.0, at
-            self._changed.notify_all()
 
     def close(self) -> list[Call]:
         """Stops all renewals. Returns the last calls to send to the cluster."""
-        with self._changed:
+        with self._mutex:
             self._is_closed = True
             self._later.clear()
             lost, given_up = self._renewal.overdue(float("inf")), self._given_up.take_all()
@@ -166,7 +174,7 @@ class LeaseKeeper(Keeper):
 
     def _run(self) -> None:
         while True:
-            with self._changed:
+            with self._mutex:
                 now = lease_now()
                 lost, batch = self._renewal.overdue(now), self._renewal.due(now)
                 # All are due before a renewal, whose answer may take long.
@@ -178,7 +186,7 @@ class LeaseKeeper(Keeper):
                         return
                     continue
                 timeout_seconds = self._renewal.answer_seconds(now)
-            report_lost(lost)
+            _report(lost)
             for function in functions:
                 function()
             if batch:
@@ -204,6 +212,6 @@ class LeaseKeeper(Keeper):
             answer = self._client._ask(background_renewal_call([held.id for held in batch]), timeout_seconds)
         except AssentError as error:
             client_log().debug("event=keepalive_failed leases=%d error=%r", len(batch), error)
-        with self._changed:
+        with self._mutex:
             lost = self._renewal.on_answer(batch, answer, asked_at, lease_now())
-        report_lost(lost)
+        _report(lost)

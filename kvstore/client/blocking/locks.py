@@ -85,7 +85,8 @@ class Lock(BaseLock):
         is interrupted leaves no key behind: after an outage, the client removes it in the background.
 
         Raises HeldByAnother after `wait_seconds`, NotHeld if it lost its place in the queue, and the
-        request's error if the cluster does not answer.
+        request's error if the cluster does not answer at first, or when the time is up. In between, the
+        waiter keeps its place through any outage.
         """
         return self._object_of(self._take(self._holders.origin_type(self._caller(), is_block=False)))
 
@@ -93,12 +94,12 @@ class Lock(BaseLock):
         if (hold := self._nest(origin)) is not None:
             return hold
         holders, seconds = self._holders, self._holders.terms.wait_seconds
-        deadline = time.monotonic() + seconds
+        deadline, ended = time.monotonic() + seconds, holders.ended
         if (acquiring := holders.acquiring) is not None and acquiring.caller is origin.caller:
             raise RuntimeError("a signal handler interrupted this thread while it waits for the same lock")
         if not holders.turn.acquire(timeout=min(max(0.0, seconds), threading.TIMEOUT_MAX)):
             return self._client.lowlevel.run(self._refuse())
-        return self._client.lowlevel.run(self._acquire(origin, lambda: deadline - time.monotonic()))
+        return self._client.lowlevel.run(self._acquire(origin, lambda: deadline - time.monotonic(), ended))
 
     def release(self) -> None:
         """Gives the lock to the next client. Raises NotHeld if it was lost, or never held.

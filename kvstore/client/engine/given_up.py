@@ -30,8 +30,11 @@ class GivenUp:
         if len(self._grants) < MAX_GIVEN_UP:
             self._grants.setdefault(lease, grant)
 
+    def leases(self) -> list[int]:
+        return [*self._grants]
+
     def take_all(self) -> list[int]:
-        leases = [*self._grants]
+        leases = self.leases()
         self._grants.clear()
         return leases
 

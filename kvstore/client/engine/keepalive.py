@@ -5,6 +5,8 @@ blocking and the asyncio client each add the waiting, in their `leases.py`.
 
 The cluster keeps a lease for at least its TTL after the client asked for it. So a client counts the TTL from
 the moment of asking, and relies on the lease no longer than that, whatever the cluster does.
+
+A waiter relies on nothing. So its lease only lapses in an outage, and counts again once it is renewed.
 """
 
 from __future__ import annotations
@@ -41,8 +43,10 @@ class Held:
         "expires_at",
         "id",
         "is_for_waiting",
+        "is_lapsed",
         "is_lost",
         "is_of_lock",
+        "is_patient",
         "is_renewing",
         "on_lost",
         "ttl_seconds",
@@ -55,15 +59,23 @@ class Held:
         self.is_lost = False
         self.is_renewing = False  # a request to renew it is in flight
         self.is_for_waiting = False  # it keeps only a place in the queue for a lock
+        self.is_patient = False  # it is lost only if the cluster denies it, or the client is closed
         self.is_of_lock = False  # the lock reports the loss, with its name
         self.why_lost = ""  # stays empty if the program has closed the client
         self.on_lost = on_lost  # called once
+        self.expires_at = asked_at
         self.renewed(asked_at)
 
     def renewed(self, asked_at: float) -> None:
         """Records that the cluster renewed the lease, by a request that was made at `asked_at`."""
-        self.expires_at = asked_at + self.ttl_seconds
+        self.expires_at = max(self.expires_at, asked_at + self.ttl_seconds)
+        self.is_lapsed = False  # the keeper has seen `expires_at` pass
         self.due_at = asked_at + self.ttl_seconds / RENEWALS_PER_TTL
+
+    @property
+    def check_at(self) -> float:
+        """When the keeper has to look whether the lease is overdue."""
+        return float("inf") if self.is_patient and self.is_lapsed else self.expires_at
 
     def remaining_seconds(self, now: float) -> float:
         """Returns how long the lease is certain to last; 0 once it is lost."""
@@ -96,7 +108,7 @@ class LeaseRenewal:
     def next_at(self) -> float | None:
         """When a lease is next due or lost."""
         times = (
-            held.expires_at if held.is_renewing else min(held.due_at, held.expires_at)
+            held.check_at if held.is_renewing else min(held.due_at, held.check_at)
             for held in self._held.values()
         )
         return min(times, default=None)
@@ -122,7 +134,7 @@ class LeaseRenewal:
 
         A lease that is granted meanwhile may be lost earlier, so the shortest TTL is the limit.
         """
-        first_at = min((held.expires_at for held in self._held.values()), default=now)
+        first_at = min((held.check_at for held in self._held.values()), default=now)
         return min(max(0.001, first_at - now), SHORTEST_TTL_SECONDS)
 
     def on_answer(
@@ -157,8 +169,12 @@ class LeaseRenewal:
 
     def overdue(self, now: float) -> list[Held]:
         """Returns the leases that are lost because they were not renewed in time."""
-        why = "" if now == float("inf") else _NOT_RENEWED
-        return self._lose([held for held in self._held.values() if held.expires_at <= now], why)
+        late = [held for held in self._held.values() if held.expires_at <= now]
+        if now == float("inf"):  # the client is closed
+            return self._lose(late, "")
+        for held in late:
+            held.is_lapsed = True
+        return self._lose([held for held in late if not held.is_patient], _NOT_RENEWED)
 
     def _lose(self, lost: list[Held], why: str) -> list[Held]:
         for held in lost:
@@ -199,6 +215,12 @@ class Keeper(ABC):
         # By lease, for the claims that were sent before it was granted: makes the call that takes one back.
         self.unsettled: dict[int, Callable[[], Call]] = {}
         self._given_up = GivenUp()
+
+    def revoke_given_up(self, answer_seconds: Callable[[], float]) -> Steps[None]:
+        """Revokes now what would be revoked in the background."""
+        for lease in self._given_up.leases():
+            with suppress(LeaseNotFound):
+                yield Ask(revoke_call(lease), answer_seconds())
 
     def _last_calls(self, lost: Sequence[Held], given_up: list[int]) -> list[Call]:
         """Reports all leases of a client that is closed as lost, and returns the last calls to send.
@@ -256,6 +278,12 @@ class BaseLease(OfOneProcess, ABC):
         """Whether this is a forked child: the parent renews the lease, and the child hears nothing of it."""
         return self._process_id != os.getpid()
 
+    @property
+    def _is_patient(self) -> bool:
+        """Whether this is a waiter's lease that can still be renewed, however late."""
+        held = self._held
+        return held is not None and held.is_patient and not (held.is_lost or self._is_of_parent)
+
     def _hold(self, granted: LeaseGranted, asked_at: float) -> None:
         held = Held(granted.id, granted.ttl_seconds, asked_at, self._lose)
         self.id, self.ttl_seconds = granted.id, granted.ttl_seconds
@@ -291,6 +319,13 @@ class BaseLease(OfOneProcess, ABC):
             raise
         self._is_cleared = True
         return revoked
+
+    def _revoke_within(self, seconds: float) -> Steps[None]:
+        """One short attempt, for a caller that must not wait for an outage."""
+        if not self._is_of_parent:
+            self._stop()
+            yield Ask(revoke_call(self.id), seconds)
+            self._is_cleared = True
 
     def _stop(self) -> None:
         if self._held is not None:

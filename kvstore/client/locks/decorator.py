@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import warnings
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -15,7 +16,7 @@ from kvstore.client.logger import client_log
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
-def _check(result: Any, warned: set[str]) -> None:
+def _check(function: Any, result: Any, warned: set[str]) -> None:
     """Refuses a coroutine, whose work would only begin after the block. A generator may just hand out what
     was computed, and released programs return such. So it gets one warning, and an expression none."""
     if inspect.iscoroutine(result):
@@ -29,6 +30,9 @@ def _check(result: Any, warned: set[str]) -> None:
         warned.add(result.__qualname__)
         effect = "it runs after the lock is released: return a list, or enter the block within the generator"
         client_log().warning("event=generator_returned generator=%r effect=%r", result.__qualname__, effect)
+        inner = inspect.unwrap(function)
+        if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner):  # so no work was locked
+            warnings.warn(f"{result.__qualname__}() is a generator, and {effect}", RuntimeWarning, 4)
 
 
 def around(block: Any, function: Function, *, is_awaited: bool, holds: bool = True) -> Function:
@@ -42,7 +46,7 @@ def around(block: Any, function: Function, *, is_awaited: bool, holds: bool = Tr
 
     def finished(result: Any) -> Any:
         if holds:
-            _check(result, warned)
+            _check(function, result, warned)
         return result
 
     if is_awaited:

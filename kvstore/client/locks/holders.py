@@ -40,6 +40,7 @@ class Holders:
         self.guess = Guess(terms.name)
         self.blocks: Blocks[Hold] = Blocks()
         self.last: Tenure | None = None  # which the lock object shows
+        self.ended = 0  # how many tenures were held and have ended
         self.lost = lost  # the lock object's event
         self.maker: Any = None  # the thread or task that made the lock object
         self.recipe: object = None  # that made it
@@ -86,6 +87,7 @@ class Holders:
             return hold.tenure.remaining() > 0
         hold.tenure.reference = None
         was_held = hold.tenure.stop()
+        self.ended += 1
         self.turn.release()  # the next one here waits in the cluster's queue until the key is gone
         return was_held
 

@@ -18,7 +18,8 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias
 
-from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import Span, contends, find_all
 from kvstore.client.locks.contenders import lock_of as lock_of
 from kvstore.client.locks.contenders import place_key as place_key
@@ -32,6 +33,7 @@ from kvstore.errors import AssentError, Compacted, EmptyKey, LeaseNotFound, Over
 from kvstore.protocol.key_paths import below
 
 _LONGEST_LEASE: Final = b"f" * 16
+_LAPSED_SECONDS: Final = 1.0  # between two looks of a waiter whose lease has yet to be renewed
 
 
 class KeptLease(Protocol):
@@ -60,6 +62,8 @@ class Place:
     """A contender's place in the queue. Owned by its lock or leadership."""
 
     is_in_line = True  # it begins with join()
+    is_patient = True  # it waits for others, and an outage does not end that
+    is_counted = False  # a place that its client has given up would pass for a companion
     is_exclusive = True  # another contender of its kind has to wait for it
     _most = 1  # how many of the contenders before it the place has to see
     _needs_values = False  # of these contenders
@@ -101,9 +105,20 @@ class Place:
             seconds = seconds_left()
             if seconds <= 0:
                 raise HeldByAnother(self._rivals)
-            # No longer than the lease certainly lasts, so that a lost place is noticed.
-            most_seconds = min(seconds, self._lease.remaining())
-            yield ahead._replace(timeout_seconds=self._answer_seconds(seconds), wait_seconds=most_seconds)
+            yield from self._await(ahead, seconds)
+
+    def _await(self, change: Change, seconds_left: float, most_seconds: float = FOREVER) -> Steps[bool]:
+        """Returns whether the change came. Waits no longer than the lease lasts, to notice a lost place."""
+        try:
+            has_come: bool = yield change._replace(
+                timeout_seconds=self._watch_seconds(seconds_left),
+                wait_seconds=min(seconds_left, most_seconds, self._lease_seconds()),
+            )
+        except AssentError as error:
+            if not (self._outlasts_outage() and is_outage(error)):
+                raise
+            return False  # the next look waits for the cluster
+        return has_come
 
     def join(self, seconds_left: Callable[[], float]) -> Steps[None]:
         """Puts the contender's key, which takes the last place. Raises NotHeld if the lease has ended."""
@@ -145,16 +160,30 @@ class Place:
         """The cleanup steps after the holder has released its key."""
         yield from ()
 
+    def _outlasts_outage(self) -> bool:
+        return isinstance(self._lease, BaseLease) and self._lease._is_patient
+
+    def _lease_seconds(self) -> float:
+        """Returns how long the place is taken to last. Raises NotHeld if the lease is over."""
+        seconds = max(self._lease.remaining(), _LAPSED_SECONDS if self._outlasts_outage() else 0.0)
+        if seconds <= 0:
+            raise NotHeld(self.key)
+        return seconds
+
     def _answer_seconds(self, seconds_left: float) -> float:
         """Returns how long to wait for an answer. Raises NotHeld if the lease is over.
 
-        That is as long as the lock may take, but at least the client's own timeout, and no longer than the
-        lease lasts. So an outage costs nobody its place before its lease is over.
+        That is as long as the lock may take, but at least the client's own timeout. Only a waiter goes on
+        beyond its lease: one call spans the outage, so the session applies a write once.
         """
-        remaining_seconds = self._lease.remaining()
-        if remaining_seconds <= 0:
-            raise NotHeld(self.key)
-        return min(remaining_seconds, max(seconds_left, self._timeout_seconds))
+        seconds = min(self._lease_seconds(), max(seconds_left, self._timeout_seconds))
+        return max(seconds, min(seconds_left, FOREVER)) if self._outlasts_outage() else seconds
+
+    def _watch_seconds(self, seconds_left: float) -> float:
+        """A waiter whose watch does not begin has to look again, or it would hold up those behind it."""
+        if self._outlasts_outage():
+            return min(seconds_left, self._lease_seconds())
+        return self._answer_seconds(seconds_left)
 
     def _claim(self, spans: tuple[Span, ...]) -> Tree:
         """The transaction that looks at the queue and joins it. If it is repeated, it finds its own key."""
@@ -228,7 +257,7 @@ class Place:
         as_put = self.token, self._lease.id
         is_there = isinstance(own, KeyValue) and (own.create_revision, own.lease) == as_put
         # If this process was stopped since the answer, another contender may be first now.
-        if not is_there or self._lease.remaining() <= 0:
+        if not is_there or not (self._lease.remaining() > 0 or self._outlasts_outage()):
             raise NotHeld(self.key)
         self.revision = seen.revision
 

@@ -15,21 +15,22 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, ClassVar, Final, NamedTuple
 
-from kvstore.client.engine.keepalive import BaseLease, Flag, renew_if_late
-from kvstore.client.errors import HeldByAnother, NotHeld
+from kvstore.client.engine.keepalive import RENEWALS_PER_TTL, BaseLease, Flag, Held, renew_if_late
+from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import name_holder
 from kvstore.client.locks.queue import Place, PlaceMaker
 from kvstore.client.logger import client_log, log_loss
 from kvstore.client.ops import kv
-from kvstore.client.ops.leases import grant_call
+from kvstore.client.ops.leases import grant_call, keep_alive_call
 from kvstore.client.results import LeaseGranted
-from kvstore.client.steps import Finish, Send, Steps
+from kvstore.client.steps import FOREVER, Ask, Finish, Send, Steps
 from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, LeaseExists, LeaseNotFound, NotApplied
 
 # A lock that is released sooner needs no watch of its key. A later watch misses nothing: it reads the
 # history.
 UNWATCHED_SECONDS: Final = 0.02
+_LEAVE_SECONDS: Final = 1.0  # for a waiter to leave after an interrupt or in an outage. The keeper goes on
 
 
 class Terms(NamedTuple):
@@ -68,6 +69,7 @@ class Tenure(ABC):
         self.terms = terms
         self.lost: Flag = self.event_type()
         self.is_held = False
+        self.is_taken_away = False  # it was lost by an act of somebody, and not for want of an answer
         self.reference: object = None  # a weak one to the program's lock, which calls tell_dropped()
         self._events = [self.lost]
         self._mutex = mutex  # guards is_held: the lock is either released or lost, and once
@@ -86,26 +88,55 @@ class Tenure(ABC):
     def remaining(self) -> float:
         return self.lease.remaining() if self.is_held else 0.0
 
-    def acquire(self, seconds_left: Callable[[], float], lost: Flag) -> Steps[None]:
-        """Waits for the lock. `lost` is the lock object's event. A failure leaves no key behind."""
-        yield from self._grant()
+    @property
+    def _held(self) -> Held:
+        assert self.lease._held is not None, "a lease was granted and is not held"
+        return self.lease._held
+
+    def acquire(self, seconds_left: Callable[[], float], lost: Flag, has_waited: bool = False) -> Steps[None]:
+        """Waits for the lock. `lost` is the lock object's event. A failure leaves no key behind.
+
+        `has_waited`: the caller has waited for a holder in this process, so the grant is no first contact.
+        """
+        client = self.terms.client
+        patience = min(FOREVER, max(seconds_left(), client._timeout_seconds))
+        yield from self._grant(patience if has_waited else None)
         try:
             try:
+                if self.place.is_counted:
+                    yield from client._keeper().revoke_given_up(
+                        lambda: self.place._answer_seconds(seconds_left())
+                    )
                 yield from self.place.wait_for_turn(seconds_left)
+                yield from self._renew_if_late(seconds_left)
                 self._begin(lost)
             except GeneratorExit:
                 raise
-            except BaseException:
+            except BaseException as error:
                 self.is_held = False
                 with suppress(AssentError):  # give_up() follows
-                    yield from self.lease._revoke()
+                    if isinstance(error, AssentError) and not is_outage(error):
+                        yield from self.lease._revoke()
+                    else:
+                        yield from self.lease._revoke_within(min(_LEAVE_SECONDS, client._timeout_seconds))
                 raise
         except HeldByAnother as error:
             if type(error) is not HeldByAnother or not self.place.is_in_line:
                 raise
             raise HeldByAnother(error.name, (yield from name_holder(error.name))) from None
 
-    def _grant(self) -> Steps[None]:
+    def _renew_if_late(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        """After an outage, only a renewal proves that the turn is still this waiter's."""
+        least_seconds = self.lease.ttl_seconds / RENEWALS_PER_TTL
+        while self.lease._is_patient and self.lease.remaining() <= least_seconds:
+            asked_at = lease_now()
+            renewed = yield Ask(keep_alive_call([self.lease.id]), self.place._answer_seconds(seconds_left()))
+            if not any(renewed.ttls):
+                raise NotHeld(self.place.key)
+            self._held.renewed(asked_at)
+            least_seconds /= 2  # a slow cluster may never leave more
+
+    def _grant(self, timeout_seconds: float | None) -> Steps[None]:
         """The client chooses the lease's id, so that the claim can go in the same frame as the grant."""
         terms, asked, asked_at = self.terms, _Asked(_random_id()), lease_now()
         client = terms.client
@@ -115,11 +146,11 @@ class Tenure(ABC):
         unsettled, grant, claims = client._keeper().unsettled, None, []
         unsettled[asked.id] = lambda: client.lowlevel.whole(leave())
         try:
-            grant, *claims = yield Send(calls, None)
+            grant, *claims = yield Send(calls, timeout_seconds)
             granted = yield Finish(grant)
             self.lease = self._keep(granted, (yield from renew_if_late(granted, asked_at)))
-            assert self.lease._held is not None, "a lease was granted and is not held"
-            self.lease._held.is_for_waiting = self.lease._held.is_of_lock = True
+            self._held.is_patient = place.is_patient
+            self._held.is_for_waiting = self._held.is_of_lock = True
         except LeaseExists:  # it is another's, and so is the key unless this claim has put it
             with suppress(AssentError):
                 if claims and (yield Finish(claims[0])).succeeded:
@@ -138,13 +169,12 @@ class Tenure(ABC):
 
     def _begin(self, lost: Flag) -> None:
         with self._mutex:
-            if self.lease.lost.is_set():
+            if self.lease.lost.is_set() or self._held.is_lost:
                 raise NotHeld(self.place.key)
             self._events.append(lost)
             self.is_held = True
             self.start_guard()
-            assert self.lease._held is not None, "a lease was granted and is not held"
-            self.lease._held.is_for_waiting = False
+            self._held.is_for_waiting = self._held.is_patient = False
 
     def give_up(self) -> None:
         """Lets the keeper revoke whatever is left. Call it only when no work relies on the lock any more."""
@@ -178,7 +208,7 @@ class Tenure(ABC):
         try:
             yield from self.place.keep()
         except AssentError as error:
-            self.lose(f"its key cannot be watched: {error}")
+            self.lose(f"its key cannot be watched: {error}", is_unanswered=is_outage(error))
         else:
             self.lose("its key was deleted or overwritten, or its lease has ended")
 
@@ -187,11 +217,12 @@ class Tenure(ABC):
         if hasattr(self, "lease"):
             self.lose(self.lease._why_lost)
 
-    def lose(self, reason: str) -> None:
+    def lose(self, reason: str, *, is_unanswered: bool = False) -> None:
         """Marks the lock as lost, because its key is or may be gone."""
         with self._mutex:
             if not self.is_held:
                 return
+            self.is_taken_away = not is_unanswered and lease_now() < self._held.expires_at
             self.is_held = False
             for event in reversed(self._events):
                 event.set()

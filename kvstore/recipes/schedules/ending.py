@@ -40,12 +40,13 @@ def end_runs(client: Any, path: bytes, leases: Collection[str], why: str, now_ms
 
 
 def call_off(path: bytes, due_times: Collection[int], why: str, now_ms: int) -> Steps[list[Entry]]:
-    """Ends the dead runs of these due times that wait for another attempt, and returns them."""
+    """Ends the dead runs of these due times, and returns them. They wait for another attempt, or their
+    worker waits for work that has outlived its claim."""
     attempts = 0
     while True:
         attempts += 1
         [seen] = yield from look(path)
-        if (state := seen.state()) is None or state.plan.died != "retry":
+        if (state := seen.state()) is None:
             return []
         ended = []
         for entry in list(state.running):

@@ -11,6 +11,7 @@ from types import MethodType
 from typing import Any
 
 from kvstore.client.arguments import check_function, wrong
+from kvstore.client.signals import ends_program
 from kvstore.client.steps import FaceStep
 from kvstore.recipes.schedules.run import Run
 
@@ -92,6 +93,8 @@ class Call(FaceStep):
 
 
 def _check_exit(end: SystemExit) -> None:
-    """sys.exit() ends only the run, as it would end a script that cron has started."""
+    """The job's own sys.exit() ends only the run, as it would end a script that cron has started."""
+    if ends_program(end):
+        raise end
     if end.code:
         raise RuntimeError(f"the job called sys.exit({end.code!r})") from end

@@ -132,8 +132,8 @@ class Jobs(Recipe[Face]):
     @both_faces
     def end(self, name: str | bytes, *, due: datetime | None = None) -> Steps[_Records]:
         """Ends the runs of a job, or only that of the time `due`, and returns them. They count as failed, and
-        are not repeated. That includes a dead run that waits for its next attempt. It waits up to two seconds
-        for their work to end."""
+        are not repeated. That includes a dead run that waits for its next attempt, or for which its worker
+        still waits. It waits up to two seconds for their work to end."""
         if due is not None and not (isinstance(due, datetime) and due.tzinfo):
             raise TypeError(wrong("due", due, "a datetime with a zone, such as the `due` of a run"))
         path = job_path(name)

@@ -92,6 +92,22 @@ class Run(Held[Face]):
         with suppress(AssentError, ValueError):  # the claim expires then, and the run counts as dead
             yield from end_runs(self._client, self._name, {self._entry.lease}, self.why_ended, now_ms)
 
+    def _stray_seconds(self) -> float:
+        """Returns how long its worker still waits for a run that has lost its claim in an outage. 0 for any
+        other run."""
+        if self._is_over or self.why_ended or self._held.remaining() or self._held._tenure.is_taken_away:
+            return 0.0
+        return max(0.0, self._limit.left())
+
+    def _note_end(self, state: JobState | None) -> None:
+        """Without a claim, only the job's state tells a run that an operator has ended it."""
+        if state is None:
+            self.why_ended = "ended, because its job was removed"
+            return
+        for entry in filter(None, [*state.running, state.last]):
+            if self._is_own(entry) and entry.error:
+                self.why_ended = entry.error
+
     def _duration_ms(self) -> int:
         return round((lease_now() - self._began_at) * 1000)
 
@@ -246,6 +262,7 @@ class _Claim(Place):
     """The key of a run. Nobody queues for it."""
 
     is_in_line = False
+    is_patient = False
 
     def __init__(
         self,

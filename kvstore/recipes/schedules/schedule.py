@@ -37,7 +37,7 @@ from kvstore.recipes.lease_holding_base import checked_attempts
 from kvstore.recipes.recipe_base import Deadline, Recipe, is_awaited, pause_after
 from kvstore.recipes.schedules.cluster_clock import clock_of
 from kvstore.recipes.schedules.function import Call, JobFunction
-from kvstore.recipes.schedules.keys import CLOCK, job_path, look
+from kvstore.recipes.schedules.keys import CLOCK, Seen, job_path, look
 from kvstore.recipes.schedules.program_exit import Patient, before_exit_handlers
 from kvstore.recipes.schedules.run import OUTAGES, Run, claim, is_failure
 from kvstore.recipes.schedules.state import MAX_CHARACTERS, MAX_RUNS, JobState, Plan
@@ -78,6 +78,10 @@ class Schedule(Recipe[Face], OfOneProcess):
     plain numbers or lists. "@every 2d local" counts on the clock of `zone`. The least interval is 0.1 s, and
     "allow" has at most 100 runs at a time. A run that was ended counts for `overlap` for up to two more
     seconds.
+
+    Unless `overlap` is "allow", a worker waits for its own run that has lost its claim in an outage. Other
+    workers take that run for dead. `max_seconds` ends the wait, and so does Jobs.end() unless another worker
+    has taken the job over by then.
 
     If the cluster's clock is ahead, runs are early, and are not repeated at their true time. While the
     cluster has no time, each worker uses its own clock, and logs `no_cluster_time`.
@@ -142,6 +146,7 @@ class Schedule(Recipe[Face], OfOneProcess):
         """The child has none of the threads, so it is no worker until it starts the schedule itself."""
         self._working: set[Background] = set()  # the loop, and each run
         self._runs: set[Run[Face]] = set()  # that the loop has claimed, until their function has returned
+        self._stray: Run[Face] | None = None  # one of them without a claim, which holds up this worker
         self._function: JobFunction | None = None
         self._process_id = os.getpid()  # of the threads
         self._is_claiming = False  # a transaction that claims a run may be under way
@@ -164,6 +169,8 @@ class Schedule(Recipe[Face], OfOneProcess):
     def seconds_to_next(self) -> float:
         """Returns how long claim() will find nothing, unless somebody changes the job. Sends no request."""
         due_seconds = (self._next_ms - self._clock.now_ms()) / 1000
+        if (stray := self._stray) is not None:
+            due_seconds = stray._stray_seconds() if stray in self._runs else 0.0
         return max(0.0, min(due_seconds, self._disputed_at - lease_now()))
 
     def _claim(self, may_claim: Callable[[], bool] = lambda: True) -> Steps[Run[Face] | None]:
@@ -175,7 +182,8 @@ class Schedule(Recipe[Face], OfOneProcess):
             now_ms = self._clock.now_ms()
             state = seen.state() or JobState(self._plan, self._plan.timetable().after(now_ms))
             self._agree(state, now_ms)
-            entry, run = state.take(seen.alive, now_ms, self._max_attempts), None
+            self._stray, run = None if state.plan.overlap == "allow" else self._find_stray(seen), None
+            entry = None if self._stray else state.take(seen.alive, now_ms, self._max_attempts)
             if entry is not None:
                 if not may_claim():
                     return None
@@ -192,6 +200,17 @@ class Schedule(Recipe[Face], OfOneProcess):
                 self._next_ms = min(again_ms, math.inf if is_idle else state.next_ms)
                 return run
             yield pause_after(attempts)
+
+    def _find_stray(self, seen: Seen) -> Run[Face] | None:
+        """Returns a run of this worker that goes on, although it has lost its claim in an outage."""
+        for run in filter(Run._stray_seconds, list(self._runs)):
+            run._note_end(seen.state())
+            if not run.why_ended:
+                if run is not self._stray:
+                    effect = "it has lost its claim, and this worker begins no other run until it returns"
+                    client_log().warning("event=run_awaited job=%r effect=%r", run.name, effect)
+                return run
+        return None
 
     def _agree(self, state: JobState, now_ms: int) -> None:
         """Stores, defends or challenges a plan, as the top of this file describes."""

@@ -1,6 +1,7 @@
 """What a hold is, what old programs are told, and which mistakes with locks no longer pass in silence."""
 
 import asyncio
+import functools
 import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -129,6 +130,17 @@ def test_a_returned_generator_gets_one_warning_under_a_lock_and_none_under_a_rat
         fetch = decorator(lambda: rows())
         assert [*fetch(), *fetch()] == [1, 1]
         assert caplog.text.count("event=generator_returned") == warnings
+
+
+def test_a_wrapped_generator_function_warns_unless_its_wrapper_runs_it(client, recwarn):
+    def rows():
+        yield 1
+
+    assert client.lock("/it")(functools.wraps(rows)(lambda: [*rows()]))() == [1]
+    assert not [each for each in recwarn if "generator" in str(each.message)]
+    with pytest.warns(RuntimeWarning, match="after the lock is released") as warned:
+        assert [*client.lock("/it")(functools.wraps(rows)(lambda: rows()))()] == [1]
+    assert warned[0].filename == __file__
 
 
 @ALL_KINDS

@@ -117,3 +117,18 @@ def test_threads_of_one_client_get_all_free_turns_and_no_more(cluster):
     with Client(cluster.endpoints, timeout_seconds=20) as client:
         asked = [in_thread(RateLimit(client, "/rate", 12, 3600).acquire, wait_seconds=60) for _ in range(20)]
         assert sum(each.result(WAIT_SECONDS) for each in asked) == 12
+
+
+@pytest.mark.parametrize("used", [0, 4, 5])
+def test_a_flood_is_refused_without_a_second_look_for_each_caller(cluster, used):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            limit = RateLimit(client, "/rate", 5, 3600, wait_seconds=0)
+            for _ in range(used):
+                await limit.acquire()
+            ask, calls = client._ask, []
+            client._ask = lambda *arguments: (calls.append(None), ask(*arguments))[1]
+            assert sum(await asyncio.gather(*(limit.acquire() for _ in range(200)))) == 5 - used
+            assert 200 <= len(calls) < 250
+
+    asyncio.run(main())

@@ -1,0 +1,93 @@
+"""A signal's exit ends the program, a callback's own does not, and neither stops a renewal."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from contextlib import nullcontext, suppress
+from functools import partial
+from itertools import count
+
+import pytest
+
+from kvstore.client import AsyncClient, Client
+from kvstore.client.aio.watch import _call
+from kvstore.client.engine.keepalive import Held
+from kvstore.client_lease_clock import lease_now
+from kvstore.recipes.background_steps import CallBack
+from kvstore.recipes.schedules.function import Call
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.fake_server import FakeCluster
+
+
+def once(number, frame):
+    signal.signal(number, signal.SIG_IGN)
+    sys.exit()
+
+
+def tidy(number, frame):
+    del number, frame
+    sys.exit()
+
+
+CALLERS = {
+    "job": lambda function: Call(function, nullcontext()).wait(),
+    "callback": lambda function: CallBack("test", function, None).wait(),
+    "watch": lambda function: _call("test", function, None),
+}
+
+
+@pytest.mark.parametrize("caller", CALLERS)
+@pytest.mark.parametrize("handler", [lambda *_: sys.exit(), once, partial(once), tidy])
+def test_only_the_exit_of_a_handler_passes(caller, handler):
+    former = signal.signal(signal.SIGUSR1, handler)
+    try:
+        asyncio.run(CALLERS[caller](lambda _: sys.exit()))
+        with pytest.raises(SystemExit):
+            asyncio.run(CALLERS[caller](lambda _: signal.raise_signal(signal.SIGUSR1)))
+    finally:
+        signal.signal(signal.SIGUSR1, former)
+
+
+def test_no_interrupt_leaves_the_keeper_locked():
+    def interrupt(calls, frame, event, _):
+        if event == "call" and next(calls) == 0:
+            raise KeyboardInterrupt
+
+    with FakeCluster(1) as cluster, Client(cluster.endpoints) as client, client.lease(600):
+        keeper, held = client._keeper(), Held(7, 600, lease_now(), print)
+        for place in range(20):
+            with suppress(KeyboardInterrupt):
+                sys.setprofile(partial(interrupt, count(-place)))
+                keeper.hold(held)
+                keeper.release(held)
+                sys.setprofile(None)
+            assert not keeper._changed._is_owned()
+
+
+@pytest.mark.full
+def test_an_exit_in_on_lost_stops_no_other_renewal():
+    with FakeCluster(1) as cluster, Client(cluster.endpoints) as client:
+        kept, lost = client.lease(600), client.lease(600, on_lost=sys.exit)
+        lost._held.expires_at = 0.0
+        wait_for(lost.lost.is_set)
+        kept._held.due_at = 0.0
+        wait_for(lambda: kept._held.due_at)
+
+
+@pytest.mark.full
+def test_an_interrupt_in_the_timer_stops_no_renewal():
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client, client.lease(600) as lease:
+            renewal = client._keeper()._renewal
+
+            def interrupted(now):
+                del renewal.answer_seconds
+                raise TimeoutError
+
+            renewal.answer_seconds, lease._held.due_at = interrupted, 0.0
+            await asyncio.to_thread(wait_for, lambda: lease._held.due_at > 0)
+
+    with FakeCluster(1) as cluster:
+        asyncio.run(main())

@@ -1,0 +1,46 @@
+"""Each kind of wait: how a rival holds it up, and how the waiter asks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from kvstore.client import Client
+from kvstore.recipes import Barrier, DoubleBarrier, Queue, ReadLock, RoundNotBegun, Semaphore
+
+LONG_TTL: Final = 3600  # such a lease ends in a trial only if its client revokes it
+WAITS: Final = {
+    "lock": lambda client, name, ttl: client.lock(name, ttl_seconds=ttl).acquire(),
+    "election": lambda client, name, ttl: client.election(name, ttl_seconds=ttl).campaign("me"),
+    "reader": lambda client, name, ttl: ReadLock(client, name, ttl_seconds=ttl).acquire(),
+    "semaphore": lambda client, name, ttl: Semaphore(client, name, 1, ttl_seconds=ttl).acquire(),
+    "double barrier": lambda client, name, ttl: DoubleBarrier(client, name, 2, ttl_seconds=ttl).acquire(),
+    "queue": lambda client, name, ttl: Queue(client, name, ttl_seconds=ttl).take(),
+    "barrier": lambda client, name, _: Barrier(client, name).wait(),
+}
+
+
+@contextmanager
+def held_up(kind: str, rival: Client, name: str, has_ended: Callable[[], bool] = bool) -> Iterator[None]:
+    """A waiter of this kind gets its turn at the end of the block."""
+    if kind == "queue":
+        yield
+        Queue(rival, name).put("awaited")
+    elif kind == "double barrier":
+        yield
+        while not has_ended():
+            with suppress(RoundNotBegun):
+                return DoubleBarrier(rival, name, 2, ttl_seconds=LONG_TTL, wait_seconds=1).acquire().release()
+    else:
+        with WAITS["semaphore" if kind == "semaphore" else "lock"](rival, name, LONG_TTL):
+            yield
+
+
+def leases_of(client: Any) -> list[int]:
+    """Returns the leases that a client renews."""
+    return [*client._keeper()._renewal._held]
+
+
+def end_turn(turn: Any) -> Any:
+    return None if turn is True else turn.done() if hasattr(turn, "done") else turn.release()
