@@ -45,7 +45,6 @@ from kvstore.state_machine.alarms import store_causes
 from kvstore.state_machine.compaction_policy import MANY_DELETED
 from kvstore.state_machine.query_budget import TOO_MUCH_AT_ONCE, QueryBudget, admitted
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.store.versions import VERSION_OVERHEAD_BYTES
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from raft import Configuration
 from raft.actor_messages import (
@@ -64,6 +63,7 @@ from raft.state_machine import Frame, LongAnswer, Restorer
 log = logging.getLogger("assent.applier")
 
 _RECORD_BYTES = 64  # a small record in a snapshot
+_VERSION_BYTES = 200  # the least that a version counts for in the history
 # A batch is costly if its processor time exceeds COSTLY_SECONDS plus USUAL_ENTRY_SECONDS for each entry.
 COSTLY_SECONDS = 0.002
 USUAL_ENTRY_SECONDS = 0.000_3
@@ -456,7 +456,7 @@ class StoreApplier(ApplierActor):
         if store.is_sweeping or store.outdated != self._outdated_at_tick:
             self._outdated_at_tick, self._lull_at = store.outdated, self.now() + LULL_SECONDS
         # To write a version or a kilobyte takes a fraction of the time that it takes to replay a version.
-        cost = len(store) + store.history_bytes // VERSION_OVERHEAD_BYTES + (store.data_bytes >> 10)
+        cost = len(store) + store.history_bytes // _VERSION_BYTES + (store.data_bytes >> 10)
         is_due = store.outdated - self._outdated_at_snapshot >= max(self._least_outdated, cost // 2)
         if is_due and self._past_end is None and not (self.now() < self._lull_at and self.is_memory_low()):
             self.hand_over("replication", SnapshotWanted())

@@ -371,7 +371,13 @@ def _make_applier(
     )
     hub.connections = lambda: transport.connections(WATCH_PORT) + len(applier.channels)
     compactor.is_memory_low = applier.is_memory_low
+    compactor.on_early = _log_early_compaction
     return applier, raising, compactor
+
+
+def _log_early_compaction(revision: int, full: list[str]) -> None:
+    reason = f"deletes need memory, and that of {', '.join(full)} is full. Kept paths keep their history"
+    log.warning("event=history_dropped before_revision=%d reason=%r", revision, reason)
 
 
 def _restore(

@@ -6,7 +6,6 @@ counts. A new leader has not seen how old the revisions are, so it keeps more fo
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -14,8 +13,6 @@ from typing import Final, NamedTuple
 from kvstore import protocol
 from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.store.kept import pinned_bound
-
-log = logging.getLogger("assent.space")
 
 WORTHWHILE: Final = 10  # a command has to forget at least a tenth of what is to be kept
 SAMPLES: Final = 64  # samples of the revision per retention period; so up to 1/64 more is kept
@@ -59,6 +56,7 @@ class Compactor:
         self._look = look
         self.is_memory_low: Callable[[], bool] = lambda: False  # then `recent_bytes` does not count
         self.full_nodes: Callable[[], list[str]] = list  # those whose memory the store has filled
+        self.on_early: Callable[[int, list[str]], None] = lambda revision, full: None  # history goes for them
         self._deleted = MAX_INTEGER  # when memory was last seen to have room, or history went for that
         # (time, current revision), the oldest first. Only the first is older than the retention period.
         self._samples: deque[tuple[float, int]] = deque()
@@ -103,8 +101,7 @@ class Compactor:
         if kept.deleted - self._deleted < MANY_DELETED or revision <= max(kept.oldest_revision, 1):
             return 0
         self._deleted = kept.deleted
-        reason = f"deletes need memory, and that of {', '.join(full)} is full. Kept paths keep their history"
-        log.warning("event=history_dropped before_revision=%d reason=%r", revision, reason)
+        self.on_early(revision, full)
         return revision
 
     def _by_count(self, kept: KeptHistory) -> int:

@@ -75,7 +75,11 @@ class Story:
             old_path, old_lease = f"{top}/{self.number}", self.lease
             self.number += load.old_set != "rewritten"
             if load.old_set == "revoked":
-                self.lease = client.grant_lease(3600).id
+                try:
+                    self.lease = client.grant_lease(3600).id
+                except SpaceExceeded:
+                    self.empty(top)
+                    continue
             if not self.put_set(f"{top}/{self.number}", count, load.together, self.lease):
                 self.empty(top)
             elif load.old_set != "rewritten" and self.sets.pop(old_path, None):
