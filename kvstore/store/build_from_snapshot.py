@@ -45,7 +45,7 @@ class StoreBuilder:
         self._leased: dict[int, set[bytes]] = {}  # keys of _records by lease
         self._older: dict[bytes, list[KeyValue]] = {}
         self._gone: Any = SortedList()
-        self._older_bytes = 0
+        self._older_bytes = self._older_count = 0
         # The changes, in blocks of consecutive revisions. finish() only has to join the blocks.
         self._blocks: dict[int, list[Change | None]] = {}
         self._change_count = 0  # in all blocks
@@ -75,7 +75,7 @@ class StoreBuilder:
             self._records,
             self._keys,
             self._leased,
-            (self._older, self._gone, self._older_bytes),
+            (self._older, self._gone, self._older_bytes, self._older_count),
             changes,
             (self._checksum, self._data_bytes, self._large_sums),
         )
@@ -118,6 +118,7 @@ class StoreBuilder:
     def _add_older(self, version: KeyValue) -> None:
         self._older.setdefault(version[KEY], []).append(version)
         self._older_bytes += versions_bytes([version])
+        self._older_count += 1
 
     def _add_gone(self, version: KeyValue) -> None:
         self._add_older(version)

@@ -466,7 +466,7 @@ class Store:
             records, keys = dict(records), SortedList(keys)
         leased, sums = self._leased, (self._checksum, self.data_bytes, self._large_sums)
         store = Store.assembled(
-            (revision, revision), records, keys, leased, ({}, SortedList(), 0), [(revision, [])], sums
+            (revision, revision), records, keys, leased, ({}, SortedList(), 0, 0), [(revision, [])], sums
         )
         store.quotas = self.quotas
         return store
@@ -478,7 +478,7 @@ class Store:
         records: dict[bytes, KeyValue],
         keys: Any,
         leased: dict[int, set[bytes]],
-        older: tuple[dict[bytes, list[KeyValue]], Any, int],
+        older: tuple[dict[bytes, list[KeyValue]], Any, int, int],
         changes: list[Change],
         sums: tuple[int, int, LargeSums],
     ) -> Store:
@@ -492,8 +492,7 @@ class Store:
         store._checksum, store.data_bytes, store._large_sums = sums
         store._leased = leased
         versions = store._versions = OlderVersions(records)
-        versions.older, versions.gone, versions.size_bytes = older
-        versions.count = sum(map(len, versions.older.values()))
+        versions.older, versions.gone, versions.size_bytes, versions.count = older
         store._older = versions.older
         store.history = History(store.revision - len(changes) + 1)
         store.history.changes = store._changes = changes

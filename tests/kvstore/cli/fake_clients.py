@@ -307,7 +307,7 @@ class FakeClient:
 
     def status(self, endpoint: str = "", *, timeout_seconds: float = 0) -> Any:
         if not endpoint:
-            return SimpleNamespace(history_limit_bytes=64 << 20)
+            return SimpleNamespace(history_limit_bytes=64 << 20, memory_full=(), compact_revision=0)
         found = self._cluster.statuses.get(endpoint)
         if endpoint in self._cluster.strangers:
             raise ClusterMismatch(endpoint, "c1", self._cluster.strangers[endpoint])
