@@ -19,6 +19,7 @@ SAMPLES: Final = 64  # samples of the revision per retention period; so up to 1/
 REPEAT_SECONDS: Final = 2.0  # after this time a command that was not applied is proposed again
 RECENT_SECONDS: Final = 600.0
 MANY_DELETED: Final = 5000  # keys: their deletion takes about a megabyte until it is compacted
+MOST_GROWTH_BYTES: Final = 8 << 20  # of a full store, by the history of jobs that workers claim and move
 
 # The fields of a sample.
 _TIME: Final = 0
@@ -34,6 +35,7 @@ class KeptHistory(NamedTuple):
     is_sweeping: bool  # size_bytes includes compacted versions that still take memory
     pinned: int = MAX_INTEGER  # the oldest revision that is left, and that an unfinished repair needs
     deleted: int = 0  # keys, since the store was made or restored
+    data_bytes: int = 0  # of the present keys and values
 
 
 class HistoryPolicy(NamedTuple):
@@ -58,6 +60,7 @@ class Compactor:
         self.full_nodes: Callable[[], list[str]] = list  # those whose memory the store has filled
         self.on_early: Callable[[int, list[str]], None] = lambda revision, full: None  # history goes for them
         self._deleted = MAX_INTEGER  # when memory was last seen to have room, or history went for that
+        self._least_bytes = MAX_INTEGER, MAX_INTEGER  # since the next delete: of the history, and of all
         # (time, current revision), the oldest first. Only the first is older than the retention period.
         self._samples: deque[tuple[float, int]] = deque()
         self._proposed_revision = 0  # in the last command
@@ -98,11 +101,22 @@ class Compactor:
         full, revision = self.full_nodes(), kept.revision - 1
         if not full or kept.deleted < self._deleted:
             self._deleted = kept.deleted
-        if kept.deleted - self._deleted < MANY_DELETED or revision <= max(kept.oldest_revision, 1):
+        is_due = self._has_grown(kept) or kept.deleted - self._deleted >= MANY_DELETED
+        if not is_due or revision <= max(kept.oldest_revision, 1):
             return 0
-        self._deleted = kept.deleted
+        self._deleted, self._least_bytes = kept.deleted, (MAX_INTEGER, MAX_INTEGER)
         self.on_early(revision, full)
         return revision
+
+    def _has_grown(self, kept: KeptHistory) -> bool:
+        """A move adds to both the history and the whole. A delete or a late put adds only to one of them."""
+        if kept.deleted == self._deleted:
+            self._least_bytes = MAX_INTEGER, MAX_INTEGER
+            return False
+        history, whole = kept.size_bytes, kept.size_bytes + kept.data_bytes
+        least_history, least_whole = self._least_bytes
+        self._least_bytes = min(history, least_history), min(whole, least_whole)
+        return min(history - least_history, whole - least_whole) >= MOST_GROWTH_BYTES
 
     def _by_count(self, kept: KeptHistory) -> int:
         bound = self._policy.revisions

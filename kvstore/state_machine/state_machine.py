@@ -589,6 +589,7 @@ class StoreMachine(BaseStateMachine):
             store.is_sweeping,
             pinned,
             store.deleted,
+            store.data_bytes,
         )
 
     def item_count(self) -> int:

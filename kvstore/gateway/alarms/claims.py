@@ -14,6 +14,8 @@ from raft.actor_messages import StateSize
 
 ALLOWANCE_BYTES: Final = 4 << 20  # a sixteenth of the usual reserves, and enough to move the largest job
 ITEM_BYTES: Final = 512  # what a key or a lease counts for, beside its name and value
+# Longer leases get only half of the allowance: many programs leave a lease behind when its put is refused.
+SHORT_LEASE_SECONDS: Final = 30
 _JOBS, _CLAIM = b"/jobs", b"/claim"  # in the keys that recipes/queue_keys.py describes
 
 
@@ -33,10 +35,11 @@ class Allowance:
         size_bytes = size.size_bytes + ITEM_BYTES * size.items
         more_bytes, self._size_bytes = size_bytes - self._size_bytes, size_bytes
         self._grown_bytes = max(0, min(self._grown_bytes + more_bytes, self._admitted_bytes))
+        self.sweep()
 
     def sweep(self) -> None:
         """Recent writes fade from the count, because the reports show what is left of them."""
-        self._recent_bytes = self._recent_bytes * 3 // 4
+        self._recent_bytes //= 2
 
     def admits(self, command: list[Any], body_bytes: int) -> bool:
         if command[3] == TXN:
@@ -48,6 +51,8 @@ class Allowance:
         items = sum(each[0] in (PUT, LEASE_GRANT) for branch in branches for each in branch)
         cost_bytes = body_bytes + ITEM_BYTES * items
         fits = self._grown_bytes + self._recent_bytes + cost_bytes <= ALLOWANCE_BYTES
+        if command[3] == LEASE_GRANT and command[4] > SHORT_LEASE_SECONDS:
+            fits = fits and self._grown_bytes <= ALLOWANCE_BYTES // 2
         if not (fits and all(map(_only_claims_or_moves, branches))):
             return False
         self._admitted_bytes += cost_bytes

@@ -10,8 +10,8 @@ from raft.actor_messages import LAST_ROOM_BYTES, StateSize
 from tests.harness.process_cluster import ProcessCluster
 
 
-def grants(alarm, count):
-    found = runs([grant_body(0, 0, 0, 10)] * count, allowance=alarm.allowance)
+def grants(alarm, count, ttl_seconds=10):
+    found = runs([grant_body(0, 0, 0, ttl_seconds)] * count, allowance=alarm.allowance)
     return sum(stop - start for start, stop, is_allowed in found if is_allowed)
 
 
@@ -25,6 +25,24 @@ def test_claims_have_a_bound_and_give_their_room_back():
     assert ALLOWANCE_BYTES * 0.9 < leases * ITEM_BYTES <= ALLOWANCE_BYTES
     alarm.note_size(StateSize(1 << 30, leases // 2))
     assert grants(alarm, 500) == 500
+
+
+def test_long_leases_whose_puts_were_refused_leave_room_for_workers():
+    alarm, leases = SpaceAlarm("n1", 1), 0
+    for _ in range(80):
+        alarm.note_size(StateSize(2, leases))
+        alarm.sweep({"n1"}, 0.0)
+        leases += grants(alarm, 500, ttl_seconds=3600)
+    assert leases > 1000 and grants(alarm, 1000) == 1000
+
+
+def test_quick_workers_are_not_refused_while_the_store_shrinks():
+    alarm = SpaceAlarm("n1", 1)
+    for tick in range(12):
+        alarm.note_size(StateSize(1000 - tick))
+        if tick % 4 == 0:
+            alarm.sweep({"n1"}, 0.0)
+        assert grants(alarm, 3000) == 3000
 
 
 def test_the_last_room_of_a_disk_is_for_deletes():
