@@ -111,6 +111,7 @@ class StoreApplier(ApplierActor):
         self._heap = Heap()
         self.read_memory: Callable[[], Memory] | None = None
         self._is_dropped = False  # the store has made room for the snapshot that is being restored
+        self._dropped_bytes = 0  # its size before that
         self._least_outdated = max(MIN_OUTDATED, snapshot_interval)
         self._outdated_at_snapshot = self._outdated_at_tick = 0  # the store's count
         self._lull_at = 0.0
@@ -505,6 +506,7 @@ class StoreApplier(ApplierActor):
     def _drop_store(self) -> None:
         log.warning("event=reads_paused reason=%r", "the old store makes room for the leader's snapshot")
         self._is_dropped, self._state_check.least_index = True, self.applied_index + 1
+        self._dropped_bytes = self._store.stored_bytes
         self._store.drop_store()
 
     def _answer(self, read: LocalRead | ReadReady) -> None:
@@ -525,7 +527,8 @@ class StoreApplier(ApplierActor):
         return self._has_less_than(warning_of)
 
     def stored_bytes(self) -> int:
-        return self._store.stored_bytes
+        """A dropped store counts on. Puts return when the store has shrunk, which an empty one cannot."""
+        return self._dropped_bytes if self._is_dropped else self._store.stored_bytes
 
     def _note_restored(self, index: int) -> None:
         super()._note_restored(index)

@@ -111,6 +111,17 @@ def test_a_store_makes_room_for_a_snapshot_and_is_neither_read_nor_compared_mean
     assert "event=divergence" not in caplog.text
 
 
+def test_a_delete_brings_puts_back_if_the_memory_became_full_while_the_store_was_dropped():
+    cluster, leader, _ = with_gauged_follower()
+    for key in b"a", b"b", b"c":
+        put(cluster, leader, key, bytes(MIB))
+    cluster.run(1.0)
+    applier, judge = cluster.systems["n3"]._by_name["applier"].actor, MemoryJudge()
+    applier._drop_store()
+    assert judge.judge(924 * MIB, 100 * MIB, applier.stored_bytes()).is_full
+    assert not judge.judge(924 * MIB, 100 * MIB, MIB).is_full
+
+
 def test_a_restored_store_shares_the_records_that_have_not_changed():
     cluster = MemoryCluster(1, 1)
     put(cluster, cluster.leader(), b"old", bytes(1000))
