@@ -73,6 +73,7 @@ LARGE_RECORD_BYTES = 8 << 10
 # In little memory, a large debt of sweeping is multiplied: a sweep may pass many changes that free nothing.
 LARGE_DEBT = 16 << 10
 HASTE = 16
+PAY_SECONDS = 1.5  # entries wait no longer for a sweep, unless the last memory is at stake
 LULL_SECONDS = 5.0  # longer than the pause between two pieces of a delete
 MIN_DROPPED_BYTES = 1 << 20  # a smaller store makes no room for a snapshot
 MIN_OUTDATED = 100_000  # records that transactions and deletes replace before that is worth a snapshot
@@ -114,7 +115,7 @@ class StoreApplier(ApplierActor):
         self._dropped_bytes = 0  # its size before that
         self._least_outdated = max(MIN_OUTDATED, snapshot_interval)
         self._outdated_at_snapshot = self._outdated_at_tick = 0  # the store's count
-        self._lull_at = 0.0
+        self._lull_at = self._pay_until = 0.0
         self._other_commands = 0  # the store's `other_commands` at the last garbage collection
         # True while a client reads or watches here, or did since the last tick. Otherwise replication may
         # hold back committed entries, and apply them as one batch.
@@ -470,7 +471,7 @@ class StoreApplier(ApplierActor):
         sweeper, store = self._store.sweeper, self._store.store
         if sweeper.debt and not self._pay_debt():
             return False
-        debt, deleted = sweeper.debt, store.deleted
+        debt, deleted, self._pay_until = sweeper.debt, store.deleted, 0.0
         is_done = super()._apply(message)
         if sweeper.debt - debt >= LARGE_DEBT and self.is_memory_low():
             sweeper.debt += HASTE * (sweeper.debt - debt)
@@ -483,9 +484,12 @@ class StoreApplier(ApplierActor):
         """Returns whether entries may be applied. With the last memory, they wait for a snapshot to end."""
         sweeper, snapshots = self._store.sweeper, self._snapshots
         if not sweeper.pay(self._share.is_used_up):
-            return False
+            self._pay_until = self._pay_until or self.now() + PAY_SECONDS
+            if self.now() < self._pay_until or self._has_last_memory():
+                return False
+            sweeper.debt = 0
         if sweeper.debt >= LARGE_DEBT and snapshots.is_sending and not snapshots.is_holding:
-            snapshots.holds_commands = self._has_less_than(lambda most_bytes: reserve_of(most_bytes) // 2)
+            snapshots.holds_commands = self._has_last_memory()
             if not snapshots.holds_commands:
                 sweeper.debt = 0  # so the memory is not read for each entry
         return not snapshots.is_holding
@@ -522,6 +526,9 @@ class StoreApplier(ApplierActor):
     def _has_less_than(self, wanted_bytes_of: Callable[[int], int]) -> bool:
         memory = None if self.read_memory is None else self.read_memory()
         return memory is not None and memory.free_bytes < wanted_bytes_of(memory.most_bytes)
+
+    def _has_last_memory(self) -> bool:
+        return self._has_less_than(lambda most_bytes: reserve_of(most_bytes) // 2)
 
     def is_memory_low(self) -> bool:
         return self._has_less_than(warning_of)

@@ -12,13 +12,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from raft.core import Core
+from raft.core import Core, Role
 from raft.core.entries import EntryBatch, Index
 from raft.storage import BaseStorage, CorruptLog, StorageFailed, TooManyOpenFiles
 
 log = logging.getLogger("assent.replication")
 
 PARTS: Final = 64  # of what is held; one turn frees one of them
+MIN_BACKLOG_BYTES: Final = 8 << 20  # less is not worth a second reading
 ENTRY_BYTES: Final = 100  # what an entry takes in memory, beside its encoded bytes
 
 
@@ -43,6 +44,16 @@ class StoredBodies:
             ends.extend([batch.last_index] * min(parts, PARTS + 1))
             while len(ends) > PARTS:
                 self._core.log.drop_bodies(ends.popleft())
+            self._drop_backlog(batch)
+
+    def _drop_backlog(self, batch: EntryBatch) -> None:
+        """A follower that catches up can store entries faster than it applies them. It reads them again."""
+        core = self._core
+        index = min(core.commit_index, core.log.stable_index)
+        count = index - max(batch.last_index, core.log.bodiless_index)
+        most_bytes = max(core.config.max_held_bytes, MIN_BACKLOG_BYTES)
+        if core.role is not Role.LEADER and count * batch.size_bytes > most_bytes * len(batch.entries):
+            core.log.drop_bodies(index)
 
     def whole(self, batch: EntryBatch) -> EntryBatch:
         """Return the batch with all its bodies. Raises CorruptLog and StorageFailed."""

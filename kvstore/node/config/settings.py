@@ -278,6 +278,7 @@ class NodeSettings:
         return RaftConfig(
             max_uncommitted_bytes=queue_bytes,
             max_unapplied_bytes=queue_bytes,
+            max_inflight_bytes=min(8 * MEBIBYTE, queue_bytes // 2),  # a follower holds several copies
             max_held_bytes=queue_bytes,
             snapshot_interval_entries=self.snapshot_interval_entries,
             trailing_entries=self.trailing_entries,

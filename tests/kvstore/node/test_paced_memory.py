@@ -1,5 +1,7 @@
 """Sweeps, snapshots and compactions follow the work of entries, and not their number."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from kvstore import protocol
@@ -105,3 +107,19 @@ def test_with_the_last_memory_deletes_wait_for_the_snapshot_that_holds_their_ver
     assert applier._store.status()["keys"] == 5000
     applier._snapshots.stop_sending()
     assert node.status()["keys"] == 0
+
+
+def test_a_follower_keeps_no_large_backlog_in_memory():
+    cluster = MemoryCluster(1, 3, priorities={"n3": 0}, most_memory_mib=256)
+    client = cluster.client(cluster.leader())
+    actor = cluster.systems["n3"]._by_name["replication"].actor
+    core, bodies = actor._core, actor._bodies
+    core.snapshots.note_applier(is_behind=True)
+    for _ in range(20):
+        client.call(protocol.WRITE, [protocol.put_body(0, 0, 0, b"k", bytes(MIB))])
+    stored_index, stored = core.commit_index, core.log.slice(1, core.last_index)
+    bodies._is_possible = True  # as with a log on a disk
+    bodies._storage = SimpleNamespace(read_entries=lambda first, last: stored[first - 1 : last])
+    core.snapshots.note_applier(is_behind=False)
+    cluster.run(1.0)
+    assert core.log.bodiless_index >= stored_index and cluster.status("n3")["revision"] == 21
