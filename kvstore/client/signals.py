@@ -1,14 +1,17 @@
 """Tells a signal that ends the program from a callback's own sys.exit().
 
-May know: exceptions and their tracebacks. Python runs a signal's handler inside whatever the main thread is
-doing, and with asyncio that can be a job or a callback.
+May know: tasks, exceptions and their tracebacks. Python runs a signal's handler inside whatever the main
+thread is doing, and with asyncio that can be a job or a callback.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import signal
+import sys
 import threading
+from collections.abc import Awaitable
 from itertools import pairwise
 from traceback import walk_tb
 from types import FrameType
@@ -20,6 +23,19 @@ def ends_program(error: BaseException) -> bool:
         return False
     frames = (frame for frame, _ in walk_tb(error.__traceback__))
     return isinstance(error, KeyboardInterrupt) or any(_is_handler(*pair) for pair in pairwise(frames))
+
+
+async def exit_once(work: Awaitable[object]) -> object:
+    """Awaits the work. An exit in one of its subtasks has already left the event loop, and a second time it
+    would cut the program's cleanup short. So it cancels this task instead."""
+    try:
+        return await work
+    except SystemExit as error:
+        end = error
+    if sys.exception() is end and (task := asyncio.current_task()):  # asyncio.run() is handling it
+        task.cancel()
+        await asyncio.sleep(0)
+    raise end
 
 
 def _is_handler(outer: FrameType, inner: FrameType) -> bool:

@@ -15,7 +15,7 @@ from kvstore.client.callbacks import not_awaited
 from kvstore.client.engine.watch import Phase
 from kvstore.client.fork import notice_fork, register
 from kvstore.client.logger import log_callback
-from kvstore.client.signals import ends_program
+from kvstore.client.signals import ends_program, exit_once
 from kvstore.client.steps import FOREVER, FaceStep, Steps
 from kvstore.recipes.recipe_base import is_awaited
 
@@ -191,7 +191,7 @@ class CallBack(FaceStep):
         cancellations = task.cancelling()
         try:
             result = self.function(*self.arguments)
-            return await result if isinstance(result, Awaitable) else result
+            return await exit_once(result) if isinstance(result, Awaitable) else result
         except BaseException as error:
             is_cancelled = isinstance(error, asyncio.CancelledError) and task.cancelling() > cancellations
             is_collected = asyncio.current_task(task.get_loop()) is not task

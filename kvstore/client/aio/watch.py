@@ -213,13 +213,13 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
 
 async def _call(name: str, function: Callable[..., object], argument: object) -> None:
     """Calls a function of the program, and awaits it if it is a coroutine function."""
+    from kvstore.client.signals import ends_program, exit_once
+
     try:
         result = function(argument)
         if isinstance(result, Awaitable):
-            await result
+            await exit_once(result)
     except (Exception, SystemExit) as error:
-        from kvstore.client.signals import ends_program
-
         if ends_program(error):
             raise
         log_callback(name)

@@ -11,7 +11,7 @@ from types import MethodType
 from typing import Any
 
 from kvstore.client.arguments import check_function, wrong
-from kvstore.client.signals import ends_program
+from kvstore.client.signals import ends_program, exit_once
 from kvstore.client.steps import FaceStep
 from kvstore.recipes.schedules.run import Run
 
@@ -84,6 +84,9 @@ class Call(FaceStep):
                 _check_exit(end)
 
     async def wait(self) -> None:
+        await exit_once(self._await_in_run())
+
+    async def _await_in_run(self) -> None:
         async with self.run:
             try:
                 if isinstance(result := self.function(self.run), Awaitable):

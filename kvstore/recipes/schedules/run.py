@@ -66,6 +66,7 @@ class Run(Held[Face]):
         self._entry: Entry = held._place.entry
         self._began_at = lease_now()
         self._is_over = False  # finished, or given up
+        self._is_interrupted = False  # its block has ended without an outcome
         self.name = path.decode(errors="replace")
         self.key: bytes = held.key
         self.due = moment(self._entry.due_ms)
@@ -97,7 +98,7 @@ class Run(Held[Face]):
         other run."""
         if self._is_over or self.why_ended or self._held.remaining() or self._held._tenure.is_taken_away:
             return 0.0
-        return max(0.0, self._limit.left())
+        return 0.0 if self._is_interrupted else max(0.0, self._limit.left())
 
     def _note_end(self, state: JobState | None) -> None:
         """Without a claim, only the job's state tells a run that an operator has ended it."""
@@ -195,6 +196,7 @@ class Run(Held[Face]):
             with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
                 yield from self._record_outcome(f"{type(error).__name__}: {error}".removesuffix(": "))
         else:
+            self._is_interrupted = True
             self._limit.cancel()
             yield from self._record_if_ended()
 

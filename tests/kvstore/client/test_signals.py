@@ -50,6 +50,34 @@ def test_only_the_exit_of_a_handler_passes(caller, handler):
         signal.signal(signal.SIGUSR1, former)
 
 
+@pytest.mark.parametrize("caller", CALLERS)
+def test_an_exit_in_a_subtask_lets_the_program_clean_up(caller):
+    cleaned = []
+
+    async def part():
+        signal.raise_signal(signal.SIGUSR1)
+
+    async def work(_):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(part())
+
+    async def main():
+        task = asyncio.create_task(CALLERS[caller](work))
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.wait([task])
+            cleaned.append(task.cancelled())
+
+    former = signal.signal(signal.SIGUSR1, once)
+    try:
+        with pytest.raises(SystemExit):
+            asyncio.run(main())
+    finally:
+        signal.signal(signal.SIGUSR1, former)
+    assert cleaned == [True]
+
+
 def test_no_interrupt_leaves_the_keeper_locked():
     def interrupt(calls, frame, event, _):
         if event == "call" and next(calls) == 0:

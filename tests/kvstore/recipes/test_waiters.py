@@ -147,3 +147,12 @@ def test_a_worker_waits_for_its_own_run_that_lost_its_claim(cluster, other, end,
         wait_for(lambda: runs[1:])
         may_return.set()
         schedule.stop()
+
+
+def test_a_worker_does_not_wait_for_an_interrupted_run(other):
+    schedule = Schedule(other, "job", 3600, ttl_seconds=600)
+    schedule.claim()
+    Jobs(other).run_now("job")
+    with pytest.raises(SystemExit), schedule.claim() as run:
+        sys.exit()
+    assert not run._stray_seconds()
