@@ -38,9 +38,11 @@ def outlast(cluster, other, seconds):
 @pytest.mark.full
 def test_waiters_of_all_kinds_keep_their_leases_through_an_outage(face, cluster, other):
     waiters = []
-    for kind in WAITS.keys() - {"barrier"}:
-        (rival := held_up(kind, other, f"/{kind}")).__enter__()
+    for kind in sorted(WAITS.keys() - {"barrier"}):
+        ended = threading.Event()
+        (rival := held_up(kind, other, f"/{kind}", ended.is_set)).__enter__()
         waiting = face.begin(WAITS[kind], client := face.client(), f"/{kind}", 2)
+        waiting.add_done_callback(lambda _, ended=ended: ended.set())
         waiters.append((rival, waiting, placed(client, other).id))
     cluster.lead(None)
     outlast(cluster, other, 4.5)
