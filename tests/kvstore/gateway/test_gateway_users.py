@@ -95,15 +95,18 @@ def test_a_node_without_keys_takes_connections_as_they_are() -> None:
 def test_renewals_are_gathered_whoever_they_are_from(number: int) -> None:
     node = Node()
     mark = user_tag_of(number) if number else b""
-    node.ask(number, protocol.WRITE, keepalive_body([1]))
-    assert node.sent(Propose).bodies == [mark + keepalive_body([1])]
-    node.ask(number, protocol.WRITE, keepalive_body([2]))
-    node.ask(0, protocol.WRITE, user_tag_of(99) + keepalive_body([3]))
+    node.ask(number, protocol.WRITE, keepalive_body([0, 1]))
+    assert node.sent(Propose).bodies == [mark + keepalive_body([0, 1])]
+    node.ask(number, protocol.WRITE, keepalive_body([0, 2]))
+    node.ask(0, protocol.WRITE, user_tag_of(99) + keepalive_body([0, 3]))
     assert node.around.take(Propose) == []
     node.around.seconds += GATHER_SECONDS
     node.around.actor.on_deadline()
     node.around.end_turn()
-    assert node.sent(Propose).bodies == [mark + keepalive_body([2]), user_tag_of(99) + keepalive_body([3])]
+    assert node.sent(Propose).bodies == [
+        mark + keepalive_body([0, 2]),
+        user_tag_of(99) + keepalive_body([0, 3]),
+    ]
 
 
 def test_at_low_space_the_result_of_a_session_is_asked_for_its_user() -> None:
