@@ -7,7 +7,16 @@ from pathlib import Path
 from raft.disk.held_directory import Held
 from tests.raft.disk.simulated import SimulatedDisk
 
-_BY_PATH = {"make_directory", "list_directory", "fsync_directory", "rename", "unlink", "read", "free_bytes"}
+_BY_PATH = {
+    "make_directory",
+    "list_directory",
+    "fsync_directory",
+    "rename",
+    "unlink",
+    "read",
+    "free_bytes",
+    "is_sparse",
+}
 _OPENING = {"create", "open", "lock"}
 
 
