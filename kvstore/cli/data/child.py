@@ -162,7 +162,7 @@ class ChildCommand:
         try:
             wait()
         except (SystemExit, KeyboardInterrupt):
-            if kind is not KeyboardInterrupt:  # only who presses Ctrl-C again wants no grace
+            if kind is not KeyboardInterrupt:  # only a second Ctrl-C skips the grace
                 wait()
             raise
         finally:
