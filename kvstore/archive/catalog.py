@@ -5,6 +5,7 @@
     gap-FIRST-LAST                      empty; no node had these entries any more when the archiver asked
     forked                              empty; an archiver has met nodes with another log (`fork.py`)
     disputed                            a sentence; archivers of two different logs have written here
+    heartbeat                           changes while the cluster is alive (`heartbeat.py`)
 
 Log files may overlap, because two archivers may run, and small log files are merged. They must agree where
 they do (`overlaps.py`). A *span* is a base and all that follows it without a hole: each revision in it can be

@@ -15,6 +15,7 @@ from typing import Final
 from kvstore.archive.catalog import FORKED_NAME, PREFIXES, Base, Catalog, LogFile, Mark, time_of
 from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissing, WrongArchive
 from kvstore.archive.fork import dispute, why_disputed
+from kvstore.archive.heartbeat import HEARTBEAT_NAME
 from kvstore.archive.log_file import Content, decode_log_file, encode_log_file
 from kvstore.archive.overlaps import Overlaps, first_difference, hashes_of
 from kvstore.archive.owner import Owner, of_another, read_owner, read_record, write_owner, write_record
@@ -212,7 +213,7 @@ class Keeper:
         spare, self._spare = self._spare.intersection(catalog.spare), set(catalog.spare)
         for log_file in sorted(spare):
             self._storage.delete(log_file.name)
-        self._storage.sweep(PREFIXES)
+        self._storage.sweep((*PREFIXES, HEARTBEAT_NAME))
         self._note_policy(catalog)
         self._damaged.intersection_update(catalog.log_files)
         left_out = {each.name for each in (*catalog.spare, *self._damaged)}

@@ -17,6 +17,7 @@ from kvstore.archive.catalog import Base
 from kvstore.archive.errors import ArchiveUnavailable, NothingSaved
 from kvstore.archive.expectation import Expectation, name_of
 from kvstore.archive.feed import Feed
+from kvstore.archive.heartbeat import BEAT_SECONDS, Heartbeats
 from kvstore.archive.keeper import TIDY_SECONDS, Keeper
 from kvstore.archive.owner import Owner
 from kvstore.archive.policy import Policy
@@ -47,7 +48,9 @@ class Service:
         *,
         warn: Callable[[str], None],
         on_base: Callable[[Base], None],
+        heartbeats: Heartbeats | None = None,
     ) -> None:
+        self._heartbeats = heartbeats
         storage, self._cluster_folder, self._client = cluster_folder.storage, cluster_folder, clients[1]
         # The nonce comes from the name, so the nodes know whose lag they hear, and keep the log only once.
         key = TellKey.of(name_of(cluster_folder.root.address), storage.key_id)
@@ -82,7 +85,7 @@ class Service:
         """Ends only with an exception: KeyboardInterrupt, an error that another try would meet again, or
         NothingSaved after `patience_seconds` without progress."""
         try:
-            for work in (self._save_on, self._keep_on):
+            for work in (self._save_on, self._keep_on, self._beat_on):
                 self._threads.append(threading.Thread(target=self._guard, args=[work], daemon=True))
                 self._threads[-1].start()
             self._watch(patience_seconds, on_look)
@@ -153,6 +156,22 @@ class Service:
                 retry_seconds = has_failed * min(2 * retry_seconds or FIRST_RETRY_SECONDS, TIDY_SECONDS)
                 due_at = time.monotonic() + (retry_seconds or min(TIDY_SECONDS, self._policy.every))
 
+    def _beat_on(self) -> None:
+        """Has its own thread, so that neither a long base nor --write-every makes the cluster look lost."""
+        pause_seconds, has_failed = LOOK_SECONDS, False
+        while self._heartbeats and not self._is_stopping.wait(pause_seconds):
+            try:
+                if self._archiver.owner and self._is_serving(BEAT_SECONDS):
+                    pause_seconds = BEAT_SECONDS
+                    self._heartbeats.renew(self._storage)
+                    has_failed = False
+            except ArchiveUnavailable as error:
+                if not has_failed:
+                    self._warn(f"without a heartbeat, a restored copy could take the archive over: {error}")
+                has_failed = True
+            except AssentError:  # the archiver reports what is wrong with the cluster
+                pause_seconds = FIRST_RETRY_SECONDS
+
     def _keep(self) -> None:
         try:
             self._cluster_folder.repair()
@@ -172,9 +191,9 @@ class Service:
             if self._is_stopping.wait(LOOK_SECONDS) or time.monotonic() >= until:
                 raise AssentError("a base backup is not stored, because the changes before it are not saved")
 
-    def _is_serving(self) -> bool:
-        self._client.get("/")  # only a cluster with a majority answers
-        status = self._client.status()
+    def _is_serving(self, seconds: float | None = None) -> bool:
+        self._client.get("/", timeout_seconds=seconds)  # only a cluster with a majority answers
+        status = self._client.status(timeout_seconds=seconds)
         return Owner(status.cluster_id, status.origin) == self._archiver.owner
 
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from kvstore.archive.catalog import Base, Catalog, Gap, LogFile
 from kvstore.archive.errors import ArchiveUnavailable, WrongArchive
+from kvstore.archive.heartbeat import Heartbeats
 from kvstore.archive.lineage import NEWEST_NAME, OUTLIVED_NAME, Lineage, Part
 from kvstore.archive.owner import OWNER_NAME, Owner, Record, of_another, read_record, write_record
 from kvstore.archive.policy import Policy, write_policy
@@ -36,8 +37,11 @@ class ClusterFolder:
         return cls(root, parts[-1].folder, parts[-1].record) if parts else cls(root)
 
     @classmethod
-    def of(cls, root: Storage, cluster: Owner, replaced: Sequence[Owner], policy: Policy) -> ClusterFolder:
-        """Finds the folder of a cluster, or makes one. Raises WrongArchive if the cluster does not belong."""
+    def of(
+        cls, root: Storage, cluster: Owner, replaced: Sequence[Owner], policy: Policy, heartbeats: Heartbeats
+    ) -> ClusterFolder:
+        """Finds the folder of a cluster, or makes one. Raises WrongArchive if the cluster does not belong,
+        and NotYet while its predecessor may be alive."""
         lineage = Lineage(root)
         if own := next((part for part in lineage.parts if part.is_of(cluster)), None):
             return cls(root, own.folder, own.record)
@@ -51,6 +55,8 @@ class ClusterFolder:
         for last in (based or records)[-1:]:
             if is_taken or is_copy or not any(map(last.owner.admits, replaced)):
                 raise of_another(root, last.owner, cluster)
+        newest = lineage.parts.index(lineage.based[-1]) if lineage.based else 0
+        heartbeats.check_silent(lineage.parts[newest:], cluster)
         number = 1 + max((each.number for each in records), default=0)
         record = Record(cluster, number, tuple(each.cluster_id for each in replaced))
         cluster_folder = cls(root, cluster.cluster_id, record)

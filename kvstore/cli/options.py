@@ -129,12 +129,24 @@ class Invocation:
             self._keys = read_client_keys(self.key_file)
         return self._keys
 
+    def reread_keys(self) -> str:
+        """Lets later clients use the key file as it is now. Returns why the former keys stay, or nothing."""
+        from kvstore.key_files import KeyFileUnusable, read_client_keys
+
+        # A pipe can be read only once.
+        if self._keys is not None and self.key_file and os.path.isfile(self.key_file):
+            try:
+                self._keys = read_client_keys(self.key_file)
+            except KeyFileUnusable as error:
+                return str(error)
+        return ""
+
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The endpoints, parsed on first use. Raises a usage error if one is malformed."""
         if self._endpoints is None:  # the user gave none
             usual = tuple(default_endpoints.LOCAL_CLUSTER.split(","))
-            self._endpoints = (self.keys.endpoints if self.keys is not None else ()) or usual
+            return (self.keys.endpoints if self.keys is not None else ()) or usual
         if callable(self._endpoints):
             self._endpoints = self._endpoints()
         return self._endpoints

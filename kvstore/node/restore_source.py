@@ -13,7 +13,8 @@ from typing import Final
 
 from kvstore.archive.catalog import Catalog
 from kvstore.archive.encrypted_storage import with_key
-from kvstore.archive.errors import DamagedArchive, FileMissing
+from kvstore.archive.errors import ArchiveUnavailable, DamagedArchive, FileMissing
+from kvstore.archive.heartbeat import read_beat
 from kvstore.archive.lineage import Lineage, Part, read_newest
 from kvstore.archive.storage import S3, Storage, archive_at, etcd_database_in
 from kvstore.backup.bbolt import DamagedTree
@@ -40,7 +41,8 @@ _NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
 
 
 def read_source(address: str, key_file: Path | None, *, tries_files: bool = False) -> Source:
-    """Reports every failure of the storage or the key in its result. `tries_files` fills its `denied`."""
+    """Reports every failure of the storage or the key in its result. `tries_files` fills `denied` and
+    `beat`."""
     try:
         source, key = located(address, key_file)
         if (storage := archive_at(source, is_patient=False)) is None:
@@ -101,6 +103,8 @@ def _of_lineage(lineage: Lineage, tries_files: bool) -> Source:
     end = End(last.cluster_id, last.catalog.restorable_index) if last.cluster_id else None
     denied = _why_denied(last) if tries_files else ""
     source = Source("archive", why, tuple(lineage.clusters), newest, last.replaced, base_ms, end, denied)
+    with suppress(ArchiveUnavailable):  # no restore needs this file
+        source = source._replace(beat=read_beat(last) if tries_files else None)
     return source._replace(reach=_reach(last.catalog), has_met_fork=last.catalog.has_met_fork)
 
 

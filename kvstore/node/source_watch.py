@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from actors import Actor, Address
+from kvstore.protocol.archives import SILENT_SECONDS
 from kvstore.protocol.member_notes import note_of
 from kvstore.protocol_codes import ETCD
 from kvstore.remedies import AlarmCause
@@ -68,6 +69,8 @@ class Source(NamedTuple):
     denied: str = ""  # why a file of an archive cannot be read, although its names can
     reach: Point | None = None  # of the last files of `newest`, whether or not they can be restored
     has_met_fork: bool = False  # an archiver has refused nodes of `newest`, and none has gone on since
+    beat: bytes | None = None  # the heartbeat of `newest`
+    is_contested: bool = False  # this cluster replaces `newest`, whose heartbeat still changes
 
     def successor_of(self, cluster_id: str) -> str:
         """Returns the id of the cluster that was restored in place of this one, or nothing."""
@@ -129,6 +132,12 @@ def fault_of(source: Source, known: Known) -> str:
         return f"cannot be restored without a person: {source.why}"
     if known.archives and known.cluster_id not in writers:
         return f"ends before this cluster began, and {archived}"
+    if source.newest and source.is_contested:
+        return (
+            f"is still written by the cluster {source.newest.cluster_id}, so this one is not archived there. "
+            "If this is a copy, give it an archive of its own, or stop its archiver. If it is to replace "
+            "that cluster, stop that one, and restart this one's archiver"
+        )
     is_newest = source.newest is not None and source.newest.cluster_id == known.cluster_id
     if is_newest and source.base_ms and source.base_ms + STALE_MS < known.base_ms:
         return f"lacks the newest base backup, so it is an old copy: {archived}"
@@ -182,6 +191,23 @@ def _foreign(end: End | None, known: Known) -> str:
         return ""
     age = "an earlier" if known.source_end < end.position else "a later"
     return f"{what}, and this cluster was restored from {age} state"
+
+
+class Predecessor:
+    """Follows the heartbeat of the cluster that this one was restored from, while the archive ends there."""
+
+    def __init__(self) -> None:
+        self._beat: bytes | None = None
+        self._since = 0.0
+        self.may_live = self.lives = False
+
+    def see(self, source: Source, known: Known, now: float) -> None:
+        newest = source.newest.cluster_id if source.newest else ""
+        beat = source.beat if newest in known.replaced and newest != known.cluster_id else None
+        if beat != self._beat:
+            self.lives, self._beat, self._since = self._beat is not None, beat, now
+        self.may_live = beat is not None and now - self._since < SILENT_SECONDS
+        self.lives &= self.may_live
 
 
 class SourceWatch(Actor):
@@ -244,7 +270,7 @@ class SourceWatch(Actor):
 
     def _watch(self) -> None:
         # A source must have reached what was saved at its last good reading, so a mirror may lag a little.
-        due_index, archives = 0, tuple[str, ...]()
+        due_index, archives, predecessor = 0, tuple[str, ...](), Predecessor()
         pause_seconds, retry_seconds = READ_EVERY_SECONDS, FIRST_RETRY_SECONDS
         while not self._is_ending:
             self._wake.wait(pause_seconds)
@@ -259,8 +285,10 @@ class SourceWatch(Actor):
                 source = self._read()
             except Exception as error:  # the watch must outlive whatever a storage sends
                 source = Source("unreadable", repr(error))
+            predecessor.see(source, known, time.monotonic())
+            source = source._replace(is_contested=predecessor.lives)
             self._last, self._reading_since = (source, known, due_index), None
-            if self._fault(source, known, due_index):
+            if self._fault(source, known, due_index) or predecessor.may_live:
                 pause_seconds, retry_seconds = retry_seconds, min(2 * retry_seconds, LAST_RETRY_SECONDS)
             else:
                 due_index = saved_index

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 BASE: Final = 1  # an archiver writes this archive, whose newest base backup has this age
 VERIFIED: Final = 2  # the archive was found sound. This counts only for one that the cluster expects
 
+SILENT_SECONDS: Final = 20.0  # a cluster whose heartbeat in an archive stands still for this long is lost
+
 
 class ExpectedArchive(NamedTuple):
     """A continuous backup that the cluster expects. The ages are as of the status."""

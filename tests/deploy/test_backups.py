@@ -46,7 +46,7 @@ def saves_a_backup(words: list[str], environment: dict[str, str], directory: Pat
 @pytest.mark.full
 def test_the_service_of_systemd(key: Path, tmp_path: Path) -> None:
     [command] = re.findall(r"^ExecStart=\S+ (.+)$", UNIT, re.MULTILINE)
-    command = command.replace("${CREDENTIALS_DIRECTORY}", str(key.parent))
+    command = command.replace("/etc/assent", str(key.parent))
     words = shlex.split(command.replace("${STATE_DIRECTORY}", str(tmp_path)))
     assert "TMPDIR=/var/lib/assent-backup" in UNIT and "StateDirectory=assent-backup" in UNIT
     saves_a_backup(words, {"TMPDIR": str(tmp_path)}, tmp_path)
@@ -78,7 +78,7 @@ def test_the_archiver_of_systemd(key, tmp_path):
     unit = (ROOT / "deploy/systemd/assent-archive.service").read_text(encoding="utf-8")
     assert "\nARCHIVE=" in (ROOT / "deploy/systemd/archive.env").read_text(encoding="utf-8")
     [command] = re.findall(r"^ExecStart=\S+ (.+)$", unit, re.MULTILINE)
-    command = command.replace("${CREDENTIALS_DIRECTORY}", str(key.parent))
+    command = command.replace("/etc/assent", str(key.parent))
     saves_an_archive(shlex.split(command.replace("${ARCHIVE}", str(tmp_path))), {}, tmp_path)
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.archive import heartbeat
 from kvstore.archive.encrypted_storage import with_key
 from kvstore.archive.lineage import Lineage
 from kvstore.archive.owner import FORMAT_VERSION, read_owner
@@ -45,3 +46,10 @@ def test_an_archive(version, tmp_path):
     for revision, values in expected["values"].items():
         found = records(line.store_at(int(revision)).machine)
         assert {item.key.decode(): item.value.hex() for item in found} == values
+
+
+def test_the_heartbeat(tmp_path, monkeypatch):
+    monkeypatch.setattr(heartbeat.secrets, "token_hex", lambda _: "0123456789abcdef")
+    heartbeat.Heartbeats().renew(Directory(tmp_path))
+    golden = Path(__file__).with_name(f"heartbeat-{heartbeat.FORMAT_VERSION}.json")
+    assert (tmp_path / "heartbeat").read_bytes() == golden.read_bytes()

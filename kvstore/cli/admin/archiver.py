@@ -8,7 +8,8 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -24,6 +25,7 @@ from kvstore.cli.progress import Progress
 
 if TYPE_CHECKING:
     from kvstore.archive.catalog import Base
+    from kvstore.archive.heartbeat import Heartbeats
     from kvstore.archive.policy import Policy
     from kvstore.archive.service import Service
     from kvstore.archive.storage import Storage
@@ -41,6 +43,10 @@ class Pace(NamedTuple):
     once: bool
     write_every: int | None
     give_up_after: int | None
+
+
+class _Moved(Exception):
+    """The nodes do not answer, and the key file has got other endpoints."""
 
 
 def keep_options(command: Command) -> Command:
@@ -65,19 +71,47 @@ def follow(invocation: Invocation, root: Storage, options: Mapping[str, int | No
 
     When the nodes turn out to be of a restored cluster, it goes on with that one.
     """
+    from kvstore.archive.heartbeat import BEAT_SECONDS, Heartbeats, NotYet
+    from kvstore.archive.service import REPEAT_SECONDS
+    from kvstore.archive.succession import ClusterFolder
+
+    tell_encryption(f"the archive {root.address} is", root.key_id, once=pace.once)
+    root.write_every_seconds = pace.write_every or root.write_every_seconds
+    folder, heartbeats = ClusterFolder.last_in(root), Heartbeats()
+    policy = _policy_of(folder.storage, options)
+    said, repeat_at = "", 0.0
+    try:
+        while True:  # each try asks the nodes anew, which may be of yet another cluster by then
+            try:
+                return _follow_clusters(invocation, folder, policy, pace, heartbeats)
+            except _Moved:
+                warn(f"the key file now names {','.join(invocation.endpoints)}")
+            except NotYet as error:
+                if pace.once and error.is_alive:
+                    raise
+                if str(error) != said or time.monotonic() >= repeat_at:
+                    said, repeat_at = str(error), time.monotonic() + REPEAT_SECONDS
+                    warn(said)
+                time.sleep(BEAT_SECONDS)
+            folder = ClusterFolder.last_in(root)
+    except KeyboardInterrupt:
+        if pace.once or not said:
+            raise
+        return exit_codes.GENERAL
+
+
+def _follow_clusters(
+    invocation: Invocation, folder: ClusterFolder, policy: Policy, pace: Pace, heartbeats: Heartbeats
+) -> int:
     from kvstore.archive.owner import OtherCluster
     from kvstore.archive.succession import ClusterFolder
     from kvstore.client import ClusterMismatch
 
-    tell_encryption(f"the archive {root.address} is", root.key_id, once=pace.once)
-    root.write_every_seconds = pace.write_every or root.write_every_seconds
-    folder = ClusterFolder.last_in(root)
-    policy = _policy_of(folder.storage, options)
     for _ in range(MAX_CLUSTERS):
         try:
-            return _follow(invocation, folder, policy, pace)
+            return _follow(invocation, folder, policy, pace, heartbeats)
         except OtherCluster as other:
-            folder = ClusterFolder.of(root, other.cluster, other.replaced, policy)
+            folder = ClusterFolder.of(folder.root, other.cluster, other.replaced, policy, heartbeats)
             warn(
                 f"the nodes are of the cluster {other.cluster.cluster_id}, "
                 f"so {folder.storage.address} is written"
@@ -88,7 +122,9 @@ def follow(invocation: Invocation, root: Storage, options: Mapping[str, int | No
     raise click.UsageError("the nodes of --endpoints are of several clusters: name only those of one")
 
 
-def _follow(invocation: Invocation, folder: ClusterFolder, policy: Policy, pace: Pace) -> int:
+def _follow(
+    invocation: Invocation, folder: ClusterFolder, policy: Policy, pace: Pace, heartbeats: Heartbeats
+) -> int:
     from kvstore.archive.service import Service
 
     def on_base(base: Base) -> None:
@@ -99,13 +135,20 @@ def _follow(invocation: Invocation, folder: ClusterFolder, policy: Policy, pace:
             output.write_line(f"saved a base backup at {base.mark} to {address}".encode())
         output.flush()
 
+    def has_moved() -> bool:
+        invocation.reread_keys()
+        return set(invocation.endpoints) != set(endpoints)
+
+    endpoints = invocation.endpoints
     # New clients, because a client speaks only to the cluster that it has met first.
     with invocation.client() as one, invocation.client() as other:
-        service = Service((one, other), invocation.endpoints, folder, policy, warn=warn, on_base=on_base)
+        service = Service(
+            (one, other), endpoints, folder, policy, warn=warn, on_base=on_base, heartbeats=heartbeats
+        )
         if pace.once:
             service.once()
             return exit_codes.OK
-        return _run(service, pace.give_up_after or GIVE_UP_SECONDS)
+        return _run(service, pace.give_up_after or GIVE_UP_SECONDS, has_moved)
 
 
 def _policy_of(storage: Storage, options: Mapping[str, int | None]) -> Policy:
@@ -120,21 +163,28 @@ def _policy_of(storage: Storage, options: Mapping[str, int | None]) -> Policy:
     return policy
 
 
-def _run(service: Service, patience_seconds: int) -> int:
+def _run(service: Service, patience_seconds: int, has_moved: Callable[[], bool]) -> int:
     import faulthandler
 
     from kvstore.archive.owner import OtherCluster
     from kvstore.client import ClusterMismatch
+    from kvstore.errors import Unreachable
 
-    def rewind() -> None:
-        """A call that hangs with the interpreter's lock stops all threads, but for this one of C."""
+    def look() -> None:
+        # A call that hangs with the interpreter's lock stops all threads, but for this one of C.
         faulthandler.dump_traceback_later(patience_seconds + FROZEN_SECONDS, exit=True, file=2)
+        if isinstance(service.last_error, Unreachable) and has_moved():
+            raise _Moved
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM acts like Ctrl-C
     try:
-        service.run(patience_seconds, rewind)
+        service.run(patience_seconds, look)
     except KeyboardInterrupt:
         pass
+    except _Moved:
+        with suppress(KeyboardInterrupt):
+            if service.has_ended(patience_seconds):
+                raise
     except Exception as error:
         is_other = isinstance(error, OtherCluster | ClusterMismatch)
         if exit_codes.code_of(error) is None or (is_other and service.has_ended(SWITCH_SECONDS)):

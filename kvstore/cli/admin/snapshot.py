@@ -153,6 +153,8 @@ def _keep_snapshots(
         tell_encryption(f"the backups in {directory} are", key.id if key else "", once=once)
 
         def take() -> None:
+            if why := invocation.reread_keys():
+                archive.warn(f"the keys of the last try are used, because {why}")
             file, saved = folder.take(
                 lambda untried: _save(invocation, untried, key, overwrite=True), datetime.now(UTC)
             )

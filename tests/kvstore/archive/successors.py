@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+from kvstore.archive.heartbeat import Heartbeats
 from kvstore.archive.owner import Owner
 from kvstore.archive.succession import ClusterFolder
 from kvstore.node.seeded.first_state import restore_first_state
@@ -48,11 +49,15 @@ class Cluster(World):
             self.first_index, self.lease_ms = len(self.log) + 1, machine.leases.time_ms
             self.write(raise_restored_body(max(self.now_ms * 1000, machine.revision + 1000)))
 
-    def join(self):
+    def join(self, heartbeats=None):
         """Starts its archiver, which saves changes and no base yet."""
         replaced = [Owner(*each) for each in self.machine.history.descent.replaced]
         self.cluster_folder = ClusterFolder.of(
-            self.root, Owner(self.cluster_id, self.machine.origin), replaced, self.policy
+            self.root,
+            Owner(self.cluster_id, self.machine.origin),
+            replaced,
+            self.policy,
+            heartbeats or Heartbeats(),
         )
         self.storage = self.cluster_folder.storage
         self.start()
