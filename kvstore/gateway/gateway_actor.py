@@ -1,31 +1,27 @@
 """The gateway: takes requests from clients, passes them on in batches, and sends the answers.
 
-Owns the client connections, the pending requests and their limits, and the hint to the leader. `intake.py`
-decides which requests wait, and `overview.py` tells who sends them. Knows frames
-and the clock, but neither terms nor log positions. It does not decode bodies, except while space is low: that
-is done by the state machine, once they are committed. `replies.py` sends the answers, `relay.py`
+The actor owns the gateway's parts, and gives them the time and the messages of other actors. A request passes
+`reception.py`, `admission/gate.py` and `admission/intake.py`, and `replies.py` sends its answer. `relay.py`
 carries channels to other nodes, and `cluster/gossip.py` speaks for this node to the others.
 
-If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
-puts that number as a tag before each body, and the state machine judges by it. Only root's bodies have none,
-and an operator's grant of a lease for no user.
+Knows frames and the clock, but neither terms nor log positions. Bodies are decoded by the state machine, once
+they are committed. The gateway decodes them only while space is low, and to explain an error.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import groupby
 from typing import Any
 
 from actors import Actor, Address
 from actors.envelopes import has_envelope
 from kvstore import protocol
+from kvstore.gateway.admission.gate import Gate
 from kvstore.gateway.admission.intake import Intake
-from kvstore.gateway.admission.lease_renewals import is_renewal
 from kvstore.gateway.alarms.space_alarm import SpaceAlarm
 from kvstore.gateway.allowed_public_keys import KeyCheck, KeyInDoubt, KnownKeys, UserGuard
 from kvstore.gateway.audit import Audit
@@ -43,19 +39,16 @@ from kvstore.gateway.pending_requests import (
     PendingFrames,
 )
 from kvstore.gateway.permission_queries import OPERATION, Permissions
+from kvstore.gateway.reception import ALWAYS_ANSWERED, Reception
 from kvstore.gateway.refusals import (
     CATCHING_UP,
     CAUSES,
     FOR_ROOT,
     NO_TURN,
-    NO_USERS,
     READ_TIMED_OUT,
-    SEVERAL_IN_ENVELOPE,
     WRITE_AT_STOP,
     WRITE_TIMED_OUT,
     CatchingUp,
-    Cause,
-    limit_cause,
     out_of_service,
     remedy_for,
 )
@@ -66,10 +59,9 @@ from kvstore.gateway.snapshot_requests import SnapshotRequests
 from kvstore.gateway.status_requests import StatusRequests
 from kvstore.protocol.admin import Initialise, ListMembers, decode_admin
 from kvstore.protocol.command_decoding import NOT_RAISED_YET
-from kvstore.protocol.leases import OWNERLESS_GRANT
 from kvstore.protocol.snapshot_requests import decode_snapshot_request
-from kvstore.protocol.users import user_tag_and_body, user_tag_of_body
-from kvstore.protocol_codes import CHANNEL_BYTE, CLIENTS, USER_TAG
+from kvstore.protocol.users import user_tag_and_body
+from kvstore.protocol_codes import CLIENTS, USER_TAG
 from raft import Configuration
 from raft.actor_messages import (
     Abandoned,
@@ -92,8 +84,6 @@ from raft.actor_messages import (
 log = logging.getLogger("assent.gateway")
 
 SWEEP_SECONDS = 0.1
-_CHANGES = (protocol.WRITE, protocol.ADMIN)
-_ABOUT_NODE = (protocol.STATUS, protocol.METRICS)  # answered even by a node that serves nobody
 
 
 @dataclass(slots=True)
@@ -149,15 +139,12 @@ class GatewayActor(Actor):
         self._guard = guard
         self._key_check = KeyCheck()
         self._audit = Audit() if guard is not None else None
-        self._users_revision = 0  # 0: as far as this node knows, there never was a user
-        self._is_leader = False
-        self._leader_id: str | None = None
         self._tend_at = 0.0
         self._due_at = 0.0  # the deadline that was set last
         self._fence: NodeFenced | None = None
-        self._out_of_service: Cause | None = None  # None: clients are served
         self._make_client_parts(sources or Sources(), has_keys=guard is not None)
         self._make_cluster_parts()
+        self._reception = self._make_reception()
         self._handlers = self._all_handlers() | self._snapshot_requests.handlers | self.gossip.handlers
 
     def _make_client_parts(self, sources: Sources, *, has_keys: bool) -> None:
@@ -167,6 +154,7 @@ class GatewayActor(Actor):
         )
         self._overview = Overview(self._callers, self._pending, sources)
         self._replies = Replies(self, connections, self._overview, self._meter, self.counters, self._leader)
+        self._gate = Gate(self._pending, self._overview, self._replies)
         self._status_requests = StatusRequests(
             self, self._pending, self._replies, self._overview, self._own_status, self._measured, self._answer
         )
@@ -179,6 +167,22 @@ class GatewayActor(Actor):
             relays_to=self._relays_to,
             knows=lambda node: node in self._peers.audience(),
             count_refused=self._replies.count_overloaded,
+        )
+
+    def _make_reception(self) -> Reception:
+        return Reception(
+            self,
+            connections=self._connections,
+            callers=self._callers,
+            overview=self._overview,
+            replies=self._replies,
+            gate=self._gate,
+            intake=self._intake,
+            relay=self._relay,
+            status_requests=self._status_requests,
+            session_names=self._session_names,
+            counters=self.counters,
+            take_other=self._take_other,
         )
 
     def _all_handlers(self) -> dict[type, Callable[[Any], None]]:
@@ -237,7 +241,7 @@ class GatewayActor(Actor):
             space_alarm=self._space_alarm,
             overview=self._overview,
             counters=self.counters,
-            standing=lambda: Standing(self._is_leader, self._leader_id, self._fence),
+            standing=lambda: Standing(self._gate.is_leader, self._gate.leader_id, self._fence),
             on_raise=self._forget_names,  # they may have had no effect so far
         )
         self._snapshot_requests = SnapshotRequests(self.node, cluster_id, send=send, answer=answer)
@@ -252,7 +256,7 @@ class GatewayActor(Actor):
         election takes more than an election timeout."""
         if self._is_handing_over is None:
             others = self.membership.configuration.voters - {self.node}
-            self._is_handing_over = self._is_leader and bool(others)
+            self._is_handing_over = self._gate.is_leader and bool(others)
             if self._is_handing_over:
                 self.send_local("replication", TransferLeadership(HANDOVER_TICKET, None))
         return not self._is_handing_over
@@ -296,48 +300,8 @@ class GatewayActor(Actor):
     # -- requests come in ------------------------------------------------------------------------------
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
-        status_frames: list[PendingFrame] = []
-        now, caller_of = self.now(), self._callers.get
-        received_bytes = 0
-        for connection, payload in frames:
-            size_bytes = len(payload)
-            received_bytes += size_bytes
-            try:
-                request = protocol.decode_request(payload)
-            except protocol.MalformedFrame as error:
-                self._take_unknown(connection, payload, error.reason)
-                continue
-            kind, first, timeout_ms, bodies, confirmed_below = request
-            if (caller := caller_of(connection)) is None:  # it is new, or the frame has an envelope
-                caller = self._callers.meet(connection)
-                if len(bodies) > 1 and has_envelope(connection):  # they might get several replies
-                    self._replies.send_refusal(connection, first, len(bodies), SEVERAL_IN_ENVELOPE, kind)
-                    continue
-            if confirmed_below:
-                self._replies.unread.confirm(connection, confirmed_below, now)
-            count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
-            frame = PendingFrame(
-                connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller
-            )
-            if caller.tag:
-                if kind == protocol.WRITE and count == 1 and bodies[0].startswith(OWNERLESS_GRANT):
-                    self._take_ownerless_grant(frame, bodies[0], now)
-                    continue
-                bodies = tagged(bodies, caller.tag)
-            if kind not in OF_STORE:
-                self._take_other(frame, bodies, status_frames, now)
-            elif self._users_revision:
-                if caller.tag or protocol.INTERNAL_BYTE not in payload:
-                    self._take(frame, bodies, now)
-                else:
-                    self._take_for_users(frame, bodies, now)
-            elif is_write and protocol.INTERNAL_BYTE in payload and has_tags(bodies):
-                self._replies.refuse(frame, NO_USERS)
-            else:
-                self._take(frame, bodies, now)
-        if status_frames:
-            self._status_requests.take(status_frames)
-        self._meter.received_bytes += received_bytes
+        now = self.now()
+        self._meter.received_bytes += self._reception.take_frames(frames, now)
         self.gossip.monitor.on_received(self._meter.received_bytes)
         self._pass_on(now)
         if not self._intake.is_idle or (self._due_at > now + SWEEP_SECONDS and self._pending):
@@ -345,28 +309,10 @@ class GatewayActor(Actor):
         if self._relay.watch_frames:
             self._relay.hand_over()
 
-    def _take_unknown(self, connection: bytes, payload: bytes, reason: str) -> None:
-        """Takes a frame that is no request. Channels are looked for here, at no cost to requests."""
-        is_direct = not (self._connections.is_relayed(connection) or has_envelope(connection))
-        if payload.startswith(CHANNEL_BYTE) and is_direct:  # one hop at most, and many replies
-            try:
-                self._relay.take(connection, payload)
-                return
-            except protocol.MalformedFrame as error:
-                reason = error.reason
-        self.counters["malformed_client_frame"] += 1
-        self._replies.send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, reason), 0)
-
-    def _take_other(
-        self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
-    ) -> None:
-        frame.caller.received_bytes += frame.size_bytes
-        if frame.kind in _ABOUT_NODE:
-            frame.count = frame.remaining = 1
-            if frame.kind == protocol.STATUS:
-                status_frames.append(frame)
-            else:
-                self._status_requests.take([frame])
+    def _take_other(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        """Takes a request that the reception cannot pass on by itself."""
+        if frame.kind == protocol.WRITE:
+            self._take_ownerless_grant(frame, bodies[0], now)
         elif frame.kind == CLIENTS:
             result = self._overview.answer(self.node, frame.caller, bodies[0], now)
             if result is None and has_envelope(frame.connection):
@@ -378,44 +324,6 @@ class GatewayActor(Actor):
         else:
             self._take_snapshot_request(frame, bodies[0], now)
 
-    def _take_for_users(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
-        """Takes a frame of root, whose bodies count for the users in their tags.
-
-        Mostly that is one user. An etcd proxy of version 0.2 mixes them: such a frame stays whole and takes
-        the turns of its connection, unless the rates of one of its users have to be metered.
-        """
-        proxy, tags = frame.caller, set(map(user_tag_of_body, bodies))
-        if len(tags) == 1 or not has_tags(tags):
-            frame.caller = self._callers.acting(proxy, tags.pop())
-            self._take(frame, bodies, now)
-            return
-        parts, start = [], 0
-        for caller, run in groupby(bodies, lambda body: self._callers.acting(proxy, user_tag_of_body(body))):
-            parts.append((part := frame.part(start, some := list(run)), some))
-            part.caller, start = caller, start + len(some)
-        is_metered = any(part.caller.tenant.throttle for part, _ in parts)
-        for part, some in parts:
-            self._take(part, some, now, goes_on=is_metered)
-        if not is_metered and self._admit(frame, now, bodies):
-            self._intake.take(frame, bodies, now)
-
-    def _take(self, frame: PendingFrame, bodies: list[bytes], now: float, *, goes_on: bool = True) -> None:
-        """Counts reads or writes of one caller, and lets them go on."""
-        caller, paths = frame.caller, self._overview.paths
-        caller.received_bytes += frame.size_bytes
-        if frame.is_write:
-            caller.writes += frame.count
-            names = None if caller.tag or caller.is_acting else self._session_names
-            if names is not None and self._is_leader and (naming := names.command_for(caller, bodies)):
-                self.hand_over("replication", Propose([], [], [naming]))
-        else:
-            caller.reads += frame.count
-        paths.left -= frame.count
-        if paths.left < 0:
-            paths.take(bodies, frame.is_write)
-        if goes_on and self._admit(frame, now, bodies):
-            self._intake.take(frame, bodies, now)
-
     def _pass_on(self, now: float) -> None:
         """Sends all requests that may go on to the other actors."""
         if (writes := self._intake.take_writes(now)) is not None:
@@ -425,33 +333,6 @@ class GatewayActor(Actor):
             self.hand_over("replication", Read(reads.tickets, reads.counts, reads.bodies, reads.owners))
         if (reads := batches.pop(protocol.STALE_READ, None)) is not None:
             self.hand_over("applier", LocalRead(reads.tickets, reads.counts, reads.bodies, reads.owners))
-
-    def _admit(
-        self, frame: PendingFrame, now: float, bodies: list[bytes], *, is_listing: bool = False
-    ) -> bool:
-        """Refuses a frame that cannot succeed here, before it costs anything, or that would break a limit."""
-        cause = self._out_of_service
-        if cause is not None and not (is_listing and cause.code == protocol.FENCED):
-            self._replies.refuse(frame, cause)
-            return False
-        if frame.is_write:
-            if not self._is_leader:
-                reason = Reason.NO_LEADER if self._leader_id is None else Reason.NOT_LEADER
-                self._replies.refuse(frame, CAUSES[reason])
-                return False
-            if frame.expires_at <= now:
-                self._replies.refuse(frame, CAUSES[Reason.EXPIRED])
-                return False
-        return self._pending.has_room_for(frame) or self._admit_urgent(frame, bodies, now)
-
-    def _admit_urgent(self, frame: PendingFrame, bodies: list[bytes], now: float) -> bool:
-        """A tenant that has used up its share may still renew leases and operate."""
-        is_urgent = frame.kind == protocol.ADMIN or (frame.is_write and is_renewal(bodies))
-        if is_urgent and self._pending.has_room_for(frame, is_urgent=True):
-            return True
-        fullest = max(self._pending.usage(), key=lambda each: each[1] / each[2])
-        self._replies.refuse_overloaded(frame, limit_cause(self._overview.reached(*fullest, now)))
-        return False
 
     def _take_admin_request(self, frame: PendingFrame, body: bytes, now: float) -> None:
         tag, body = user_tag_and_body(body)
@@ -463,11 +344,11 @@ class GatewayActor(Actor):
         is_listing = isinstance(request, ListMembers)
         if isinstance(request, Initialise) and tag:
             self._replies.answer_at_once(frame, protocol.PERMISSION_DENIED, FOR_ROOT)
-        elif isinstance(request, Initialise) or self._admit(frame, now, [body], is_listing=is_listing):
+        elif isinstance(request, Initialise) or self._gate.admit(frame, now, [body], is_listing=is_listing):
             ticket = self._pending.add(frame)
 
             def begin() -> None:
-                if tag and not self._is_leader:  # it has stepped down meanwhile
+                if tag and not self._gate.is_leader:  # it has stepped down meanwhile
                     self._refuse_ticket(ticket, Reason.NOT_LEADER)
                     return
                 frame.is_write = True
@@ -483,12 +364,12 @@ class GatewayActor(Actor):
     def _take_ownerless_grant(self, frame: PendingFrame, body: bytes, now: float) -> None:
         """Lets an operator's grant go on without a tag. Nodes of any release then apply it as root's."""
         bodies = [user_tag_and_body(body)[1]]
-        if self._admit(frame, now, bodies):
+        if self._gate.admit(frame, now, bodies):
             ticket = self._pending.add(replace(frame, kind=protocol.ADMIN, is_write=False))
 
             def begin() -> None:
                 self._pending.remove(ticket)
-                self._take(frame, bodies, self.now())
+                self._reception.take(frame, bodies, self.now())
                 self._pass_on(self.now())
                 self._schedule(self.now())
 
@@ -501,7 +382,7 @@ class GatewayActor(Actor):
         except protocol.MalformedFrame as error:
             self._replies.answer_at_once(frame, protocol.BAD_REQUEST, error.reason)
             return
-        if self._admit(frame, now, [body]):
+        if self._gate.admit(frame, now, [body]):
             ticket = self._pending.add(frame)
             begin = partial(self._snapshot_requests.ask, ticket, request, frame.caller.tenant.number)
             self._permissions.ask_for_snapshot(ticket, tag, request, begin)
@@ -514,7 +395,7 @@ class GatewayActor(Actor):
             "lists_clients": True,
             **self._own_figures(),
             "storage_id": f"{self._storage_id:016x}",
-            "leader_client": peers.client_endpoint(self._leader_id),
+            "leader_client": peers.client_endpoint(self._gate.leader_id),
             "member": (role := membership.role_of(self.node)),
             "waiting": {} if role in ("waiting", "removed") else peers.waiting(),
             "members": membership.members(),
@@ -557,7 +438,7 @@ class GatewayActor(Actor):
                 self._connections.on_open_channels(sender.node, message.numbers)
             else:
                 self.gossip.hear(sender.node, message)
-        if not self._is_leader and (stranded := self.membership.stranded()):
+        if not self._gate.is_leader and (stranded := self.membership.stranded()):
             # A change may have made this leader step down, and this batch may have said that it is done.
             self.membership.sweep(self.now())
             for ticket in stranded:
@@ -581,10 +462,10 @@ class GatewayActor(Actor):
         self._relay.peer_lost(node)
 
     def _relays_to(self, node: str) -> bool:
-        return node in self._peers.audience() and self._out_of_service is None
+        return node in self._peers.audience() and self._gate.out_of_service is None
 
     def _on_applied(self, message: Applied) -> None:
-        if self._key_check.ticket and self._key_check.take_answer(message, self._users_revision):
+        if self._key_check.ticket and self._key_check.take_answer(message, self._reception.users_revision):
             assert self._guard is not None, "it has asked"
             self._guard.note_current()
         is_waited_for, audit, now = self._permissions.waiting, self._audit, self.now()
@@ -608,7 +489,7 @@ class GatewayActor(Actor):
         return "" if frame is None else frame.caller.address
 
     def _on_known_keys(self, message: KnownKeys) -> None:
-        self._users_revision = message.users_revision
+        self._reception.users_revision = message.users_revision
         self._callers.follow(message)
         self._intake.follow_rates(self._callers, message.rates, self.now())
         if self._guard is not None and self._audit is not None:
@@ -629,7 +510,7 @@ class GatewayActor(Actor):
             self._is_handing_over = False
         self._forget_names()
         if message.leader_id is not None:
-            self._leader_id = message.leader_id
+            self._gate.leader_id = message.leader_id
         self._snapshot_requests.old_backups.forget(message.tickets)
         for ticket in message.tickets:
             self._refuse_ticket(ticket, Reason(message.reason))
@@ -646,12 +527,12 @@ class GatewayActor(Actor):
     # -- leader, members, space and fence --------------------------------------------------------------
 
     def _on_role_changed(self, message: RoleChanged) -> None:
-        was_leader, self._is_leader = self._is_leader, message.role == "leader"
-        self._leader_id = message.leader_id
-        if self._is_leader and not was_leader:
+        was_leader, self._gate.is_leader = self._gate.is_leader, message.role == "leader"
+        self._gate.leader_id = message.leader_id
+        if self._gate.is_leader and not was_leader:
             self._intake.fair_queue.begin_leading()
-        elif was_leader and not self._is_leader:
-            reason = Reason.NO_LEADER if self._leader_id is None else Reason.NOT_LEADER
+        elif was_leader and not self._gate.is_leader:
+            reason = Reason.NO_LEADER if self._gate.leader_id is None else Reason.NOT_LEADER
             for ticket, frame in self._pending.all():
                 if frame.waits:
                     self._refuse_ticket(ticket, reason)
@@ -660,7 +541,7 @@ class GatewayActor(Actor):
 
     def _leader(self) -> tuple[str | None, str | None]:
         """Returns the leader's name and client endpoint, as far as they are known."""
-        return self._leader_id, self._peers.client_endpoint(self._leader_id)
+        return self._gate.leader_id, self._peers.client_endpoint(self._gate.leader_id)
 
     def _on_version_applied(self, message: VersionApplied) -> None:
         self._snapshot_requests.cluster_version = message.version
@@ -693,13 +574,13 @@ class GatewayActor(Actor):
 
     def _start_or_end_service(self) -> None:
         """When the service ends, all pending requests but those for the status are refused."""
-        was_serving = self._out_of_service is None
+        was_serving = self._gate.out_of_service is None
         role = self.membership.role_of(self.node)
-        self._out_of_service = cause = out_of_service(self.node, role, self._fence)
+        self._gate.out_of_service = cause = out_of_service(self.node, role, self._fence)
         if not was_serving or cause is None:
             return
         for ticket, frame in self._pending.all():
-            if frame.kind not in _ABOUT_NODE:
+            if frame.kind not in ALWAYS_ANSWERED:
                 self._remove(ticket)
                 self._replies.refuse(frame, CAUSES[Reason.OUTCOME_UNKNOWN] if frame.is_write else cause)
 
@@ -767,14 +648,3 @@ class GatewayActor(Actor):
         frame = self._remove(ticket)
         if frame is not None:
             self._replies.refuse(frame, CAUSES[reason])
-
-
-def tagged(bodies: list[bytes], tag: bytes) -> list[bytes]:
-    """Tags the bodies of a client whose key is not root's. A tag that the client wrote itself is forged, so
-    such a body is answered as malformed."""
-    return [tag if body.startswith(USER_TAG) else tag + body for body in bodies]
-
-
-def has_tags(bodies: Iterable[bytes]) -> bool:
-    """Tells whether root acts for a user."""
-    return any(body.startswith(USER_TAG) for body in bodies)

@@ -1,0 +1,196 @@
+"""Decodes the frames of clients, finds out whose they are, and passes each on to the part that handles it.
+
+If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
+puts that number as a tag before each body, and the state machine judges by it. Only root's bodies have none,
+and an operator's grant of a lease for no user.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from itertools import groupby
+
+from actors import Actor
+from actors.envelopes import has_envelope
+from kvstore import protocol
+from kvstore.gateway.admission.gate import Gate
+from kvstore.gateway.admission.intake import Intake
+from kvstore.gateway.callers import Callers
+from kvstore.gateway.connections import Connections
+from kvstore.gateway.overview import Overview
+from kvstore.gateway.pending_requests import (
+    PendingFrame,
+)
+from kvstore.gateway.refusals import (
+    NO_USERS,
+    SEVERAL_IN_ENVELOPE,
+    Cause,
+)
+from kvstore.gateway.relay import Relay
+from kvstore.gateway.replies import OF_STORE, Replies
+from kvstore.gateway.session_names import SessionNames
+from kvstore.gateway.status_requests import StatusRequests
+from kvstore.protocol.leases import OWNERLESS_GRANT
+from kvstore.protocol.users import user_tag_of_body
+from kvstore.protocol_codes import CHANNEL_BYTE, USER_TAG
+from raft.actor_messages import (
+    Propose,
+)
+
+_CHANGES = (protocol.WRITE, protocol.ADMIN)
+ALWAYS_ANSWERED = (protocol.STATUS, protocol.METRICS)  # even by a node that serves nobody
+
+
+class Reception:
+    """Owned by the gateway, which is the `host`."""
+
+    def __init__(
+        self,
+        host: Actor,
+        *,
+        connections: Connections,
+        callers: Callers,
+        overview: Overview,
+        replies: Replies,
+        gate: Gate,
+        intake: Intake,
+        relay: Relay,
+        status_requests: StatusRequests,
+        session_names: SessionNames | None,
+        counters: Counter[str],
+        take_other: Callable[[PendingFrame, list[bytes], float], None],
+    ) -> None:
+        """`take_other` gets the requests of operators and those about clients."""
+        self._host = host
+        self._connections = connections
+        self._callers = callers
+        self._overview = overview
+        self._replies = replies
+        self._gate = gate
+        self._intake = intake
+        self._relay = relay
+        self._status_requests = status_requests
+        self._session_names = session_names
+        self._counters = counters
+        self._take_other = take_other
+        self.users_revision = 0  # 0: as far as this node knows, there never was a user
+
+    def take_frames(self, frames: list[tuple[bytes, bytes]], now: float) -> int:
+        """Returns how many bytes they have."""
+        status_frames: list[PendingFrame] = []
+        caller_of = self._callers.get
+        received_bytes = 0
+        for connection, payload in frames:
+            size_bytes = len(payload)
+            received_bytes += size_bytes
+            try:
+                request = protocol.decode_request(payload)
+            except protocol.MalformedFrame as error:
+                self._take_unknown(connection, payload, error.reason)
+                continue
+            kind, first, timeout_ms, bodies, confirmed_below = request
+            if (caller := caller_of(connection)) is None:  # it is new, or the frame has an envelope
+                caller = self._callers.meet(connection)
+                if len(bodies) > 1 and has_envelope(connection):  # they might get several replies
+                    self._replies.send_refusal(connection, first, len(bodies), SEVERAL_IN_ENVELOPE, kind)
+                    continue
+            if confirmed_below:
+                self._replies.unread.confirm(connection, confirmed_below, now)
+            count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
+            frame = PendingFrame(
+                connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller
+            )
+            if caller.tag:
+                if kind == protocol.WRITE and count == 1 and bodies[0].startswith(OWNERLESS_GRANT):
+                    self._take_other(frame, bodies, now)
+                    continue
+                bodies = tagged(bodies, caller.tag)
+            if kind not in OF_STORE:
+                self._take_about_node(frame, bodies, status_frames, now)
+            elif self.users_revision:
+                if caller.tag or protocol.INTERNAL_BYTE not in payload:
+                    self.take(frame, bodies, now)
+                else:
+                    self._take_for_users(frame, bodies, now)
+            elif is_write and protocol.INTERNAL_BYTE in payload and has_tags(bodies):
+                self._replies.refuse(frame, NO_USERS)
+            else:
+                self.take(frame, bodies, now)
+        if status_frames:
+            self._status_requests.take(status_frames)
+        return received_bytes
+
+    def _take_about_node(
+        self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
+    ) -> None:
+        frame.caller.received_bytes += frame.size_bytes
+        if frame.kind not in ALWAYS_ANSWERED:
+            self._take_other(frame, bodies, now)
+            return
+        frame.count = frame.remaining = 1
+        if frame.kind == protocol.STATUS:
+            status_frames.append(frame)
+        else:
+            self._status_requests.take([frame])
+
+    def _take_unknown(self, connection: bytes, payload: bytes, reason: str) -> None:
+        """Takes a frame that is no request. Channels are looked for here, at no cost to requests."""
+        is_direct = not (self._connections.is_relayed(connection) or has_envelope(connection))
+        if payload.startswith(CHANNEL_BYTE) and is_direct:  # one hop at most, and many replies
+            try:
+                self._relay.take(connection, payload)
+                return
+            except protocol.MalformedFrame as error:
+                reason = error.reason
+        self._counters["malformed_client_frame"] += 1
+        self._replies.send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, reason), 0)
+
+    def _take_for_users(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        """Takes a frame of root, whose bodies count for the users in their tags.
+
+        Mostly that is one user. An etcd proxy of version 0.2 mixes them: such a frame stays whole and takes
+        the turns of its connection, unless the rates of one of its users have to be metered.
+        """
+        proxy, tags = frame.caller, set(map(user_tag_of_body, bodies))
+        if len(tags) == 1 or not has_tags(tags):
+            frame.caller = self._callers.acting(proxy, tags.pop())
+            self.take(frame, bodies, now)
+            return
+        parts, start = [], 0
+        for caller, run in groupby(bodies, lambda body: self._callers.acting(proxy, user_tag_of_body(body))):
+            parts.append((part := frame.part(start, some := list(run)), some))
+            part.caller, start = caller, start + len(some)
+        is_metered = any(part.caller.tenant.throttle for part, _ in parts)
+        for part, some in parts:
+            self.take(part, some, now, goes_on=is_metered)
+        if not is_metered and self._gate.admit(frame, now, bodies):
+            self._intake.take(frame, bodies, now)
+
+    def take(self, frame: PendingFrame, bodies: list[bytes], now: float, *, goes_on: bool = True) -> None:
+        """Counts reads or writes of one caller, and lets them go on."""
+        caller, paths = frame.caller, self._overview.paths
+        caller.received_bytes += frame.size_bytes
+        if frame.is_write:
+            caller.writes += frame.count
+            names = None if caller.tag or caller.is_acting else self._session_names
+            if names is not None and self._gate.is_leader and (naming := names.command_for(caller, bodies)):
+                self._host.hand_over("replication", Propose([], [], [naming]))
+        else:
+            caller.reads += frame.count
+        paths.left -= frame.count
+        if paths.left < 0:
+            paths.take(bodies, frame.is_write)
+        if goes_on and self._gate.admit(frame, now, bodies):
+            self._intake.take(frame, bodies, now)
+
+
+def tagged(bodies: list[bytes], tag: bytes) -> list[bytes]:
+    """Tags the bodies of a client whose key is not root's. A tag that the client wrote itself is forged, so
+    such a body is answered as malformed."""
+    return [tag if body.startswith(USER_TAG) else tag + body for body in bodies]
+
+
+def has_tags(bodies: Iterable[bytes]) -> bool:
+    """Tells whether root acts for a user."""
+    return any(body.startswith(USER_TAG) for body in bodies)
