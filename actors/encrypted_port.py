@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import socket as posix
 import time
+from collections.abc import Callable
 
 import zmq
 
@@ -53,7 +54,8 @@ class KeyedPort(Port):
         """The port closes the listener, from which libzmq accepts its connections."""
         super().__init__(name, socket, limit, unsure)
         self.connections = connections
-        self.refusal = b""  # for a client that has chosen its routing id; empty: it gets no answer
+        # For a client that has chosen its routing id. Empty: it gets no answer.
+        self.refusal: bytes | Callable[[bytes], bytes] = b""
         self._hands_over_until = 0  # the number of a connection; 0: no client has chosen an id
         self._part_bytes += sockets.CURVE_BYTES
         self._listener = listener
@@ -143,7 +145,9 @@ class KeyedPort(Port):
         refused: Frames = []
         size_bytes = self._take_enveloped(b"", part, refused, counters)
         if refused and self.refusal and connection.handle in self.connections.handles:
-            self._send_to(routing_id, split_envelope(refused[0][0])[1], self.refusal, counters)
+            [(name, payload)] = refused
+            refusal = self.refusal(payload) if callable(self.refusal) else self.refusal
+            self._send_to(routing_id, split_envelope(name)[1], refusal, counters)
         return size_bytes
 
     def _receive_subscriptions(

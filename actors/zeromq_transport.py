@@ -20,6 +20,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from typing import cast
 
 import zmq
 
@@ -281,8 +282,9 @@ class ZeroMqTransport:
         """
         self._ports[port].track_origins()
 
-    def refuse_routing_ids_with(self, port: str, payload: bytes) -> None:
-        """With a guard, a client that has chosen its routing id is not heard. It then gets this answer."""
+    def refuse_routing_ids_with(self, port: str, payload: bytes | Callable[[bytes], bytes]) -> None:
+        """With a guard, a client that has chosen its routing id is not heard. It then gets this answer, or
+        what this function makes of its frame."""
         if port in self._keyed:
             self._keyed[port].refusal = payload
 
@@ -437,6 +439,16 @@ class ZeroMqTransport:
 
     def send_frame(self, port: str, connection: bytes, payload: bytes) -> bool:
         return self._ports[port].send_frame(connection, payload, self._counters)
+
+    def send_tracked(self, port: str, connection: bytes, payload: bytes) -> Callable[[], bool]:
+        """Sends as `send_frame` does. Returns a test of whether the frame has left the queue, or was dropped.
+
+        The first call starts the thread in which pyzmq learns of that.
+        """
+        frame = zmq.Frame(payload, track=True, copy=False)
+        tracker = frame.tracker
+        self.send_frame(port, connection, cast("bytes", frame))
+        return lambda: bool(tracker.done)
 
     def publish(self, port: str, parts: list[bytes]) -> bool:
         return self._publishers[port].publish(parts)

@@ -31,6 +31,7 @@ from kvstore.gateway.cluster.gossip import Gossip, GossipSettings, Standing
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.gateway.cluster.peers import Announce, Peers
 from kvstore.gateway.connections import Connections, Forwarded, OpenChannels, Returned
+from kvstore.gateway.json.forwarder import Forwarder
 from kvstore.gateway.metrics import RequestMeter, total
 from kvstore.gateway.overview import DONE, Overview, Sources
 from kvstore.gateway.pending_requests import (
@@ -168,6 +169,9 @@ class GatewayActor(Actor):
             knows=lambda node: node in self._peers.audience(),
             count_refused=self._replies.count_overloaded,
         )
+        self._forwarder = Forwarder(
+            self._pending, self._gate, self._relay, self._replies, connections.is_open
+        )
 
     def _make_reception(self) -> Reception:
         return Reception(
@@ -179,6 +183,7 @@ class GatewayActor(Actor):
             gate=self._gate,
             intake=self._intake,
             relay=self._relay,
+            forwarder=self._forwarder,
             status_requests=self._status_requests,
             session_names=self._session_names,
             counters=self.counters,
@@ -266,6 +271,7 @@ class GatewayActor(Actor):
         for ticket, frame in self._pending.all():
             self._remove(ticket)
             self._replies.refuse(frame, WRITE_AT_STOP if frame.is_write else CAUSES[Reason.SHUTTING_DOWN])
+        self._replies.json.stop()
 
     def on_deadline(self) -> None:
         now = self.now()
@@ -276,6 +282,8 @@ class GatewayActor(Actor):
             self._tend(now)
         self.membership.sweep(now)
         self._refuse_overdue(now)
+        if self._replies.json.drafts:
+            self._replies.json.work(now)
         self._pass_on(now)
         self._schedule(now)
 
@@ -288,13 +296,15 @@ class GatewayActor(Actor):
         self._space_alarm.sweep(self.membership.configuration.members, now)
         self.gossip.tend(now)
         self._relay.tend()
+        self._forwarder.tend()
+        self._replies.json.tend(now)
         self._replies.unread.forget_ended(now)
         self._connections.keep_relays(self.gossip.other_members() - self._peers.silent(now).keys())
 
     def _schedule(self, now: float) -> None:
         due = min(self._tend_at, now + SWEEP_SECONDS) if self._pending else self._tend_at
         others = self.membership.next_deadline(), self._intake.due_at(now), self._key_check.due_at
-        self._due_at = min(due, *(at or due for at in others))
+        self._due_at = now if self._replies.json.drafts else min(due, *(at or due for at in others))
         self.set_deadline(self._due_at)
 
     # -- requests come in ------------------------------------------------------------------------------
@@ -443,7 +453,7 @@ class GatewayActor(Actor):
             self.membership.sweep(self.now())
             for ticket in stranded:
                 self._refuse_ticket(ticket, Reason.OUTCOME_UNKNOWN)
-        if self._intake.fair_queue.waiting or self._intake.batches:
+        if self._intake.fair_queue.waiting or self._intake.batches or self._replies.json.drafts:
             self._pass_on(self.now())
             self._schedule(self.now())
         if self._connections.arrived:
@@ -536,6 +546,8 @@ class GatewayActor(Actor):
             for ticket, frame in self._pending.all():
                 if frame.waits:
                     self._refuse_ticket(ticket, reason)
+        if message.leader_id is not None:
+            self._forwarder.follow(message.leader_id, self.now())
         self._forget_names()
         self.gossip.on_role_changed(was_leader=was_leader)
 

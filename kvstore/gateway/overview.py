@@ -63,7 +63,7 @@ class MemoryUse(NamedTuple):
 
 @dataclass(slots=True)
 class Sources:
-    """What the gateway may ask the transport and the other actors of its thread. Nothing is changed."""
+    """What the gateway may ask of the transport and the other actors of its thread."""
 
     address_of: Callable[[bytes], str] = lambda connection: ""
     is_open: Callable[[bytes], bool] = lambda connection: True
@@ -77,6 +77,8 @@ class Sources:
     memory: Callable[[], MemoryUse] | None = None
     stored: Callable[[], Stored | None] = lambda: None  # None unless this node leads
     has_memory_for: Callable[[int], bool] = lambda size_bytes: True  # a large answer
+    # Sends a frame to a client, and returns a test of whether it has left the queue. None: there is no queue.
+    send_tracked: Callable[[bytes, bytes], Callable[[], bool]] | None = None
 
 
 class Overview:

@@ -18,6 +18,9 @@ from kvstore.gateway.admission.gate import Gate
 from kvstore.gateway.admission.intake import Intake
 from kvstore.gateway.callers import Callers
 from kvstore.gateway.connections import Connections
+from kvstore.gateway.json.forwarder import TIMEOUT_SECONDS, Forwarder
+from kvstore.gateway.json.operations import Mistake, translate
+from kvstore.gateway.json.parsing import is_json
 from kvstore.gateway.overview import Overview
 from kvstore.gateway.pending_requests import (
     PendingFrame,
@@ -31,6 +34,7 @@ from kvstore.gateway.relay import Relay
 from kvstore.gateway.replies import OF_STORE, Replies
 from kvstore.gateway.session_names import SessionNames
 from kvstore.gateway.status_requests import StatusRequests
+from kvstore.gateway.wrong_types import explained_frame
 from kvstore.protocol.leases import OWNERLESS_GRANT
 from kvstore.protocol.users import user_tag_of_body
 from kvstore.protocol_codes import CHANNEL_BYTE, USER_TAG
@@ -56,6 +60,7 @@ class Reception:
         gate: Gate,
         intake: Intake,
         relay: Relay,
+        forwarder: Forwarder,
         status_requests: StatusRequests,
         session_names: SessionNames | None,
         counters: Counter[str],
@@ -70,6 +75,7 @@ class Reception:
         self._gate = gate
         self._intake = intake
         self._relay = relay
+        self._forwarder = forwarder
         self._status_requests = status_requests
         self._session_names = session_names
         self._counters = counters
@@ -87,7 +93,10 @@ class Reception:
             try:
                 request = protocol.decode_request(payload)
             except protocol.MalformedFrame as error:
-                self._take_unknown(connection, payload, error.reason)
+                if is_json(payload) and not self._connections.is_relayed(connection):
+                    self._take_json(connection, payload, now)
+                else:
+                    self._take_unknown(connection, payload, error.reason)
                 continue
             kind, first, timeout_ms, bodies, confirmed_below = request
             if (caller := caller_of(connection)) is None:  # it is new, or the frame has an envelope
@@ -99,13 +108,13 @@ class Reception:
                 self._replies.unread.confirm(connection, confirmed_below, now)
             count, expires_at, is_write = len(bodies), now + timeout_ms / 1000, kind in _CHANGES
             frame = PendingFrame(
-                connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller
+                connection, first, count, count, size_bytes, expires_at, is_write, kind, now, caller, request
             )
             if caller.tag:
                 if kind == protocol.WRITE and count == 1 and bodies[0].startswith(OWNERLESS_GRANT):
                     self._take_other(frame, bodies, now)
                     continue
-                bodies = tagged(bodies, caller.tag)
+                bodies[:] = tagged(bodies, caller.tag)  # in place, or the frame would keep both forms
             if kind not in OF_STORE:
                 self._take_about_node(frame, bodies, status_frames, now)
             elif self.users_revision:
@@ -120,6 +129,20 @@ class Reception:
         if status_frames:
             self._status_requests.take(status_frames)
         return received_bytes
+
+    def _take_json(self, connection: bytes, payload: bytes, now: float) -> None:
+        caller, request = self._callers.get(connection) or self._callers.meet(connection), translate(payload)
+        if isinstance(request, Mistake):
+            caller.received_bytes += len(payload)
+            self._replies.json.refuse_mistake(connection, caller, request)
+            return
+        is_write, expires_at = request.kind == protocol.WRITE, now + TIMEOUT_SECONDS
+        frame = PendingFrame(
+            connection, 0, 1, 1, len(payload), expires_at, is_write, request.kind, now, caller, request
+        )
+        if not (is_write and self._forwarder.take(frame, request.body, payload, now)):
+            request.body = caller.tag + request.body
+            self.take(frame, [request.body], now)
 
     def _take_about_node(
         self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
@@ -144,7 +167,8 @@ class Reception:
             except protocol.MalformedFrame as error:
                 reason = error.reason
         self._counters["malformed_client_frame"] += 1
-        self._replies.send_refusal(connection, 0, 1, Cause(protocol.BAD_FRAME, reason), 0)
+        cause = Cause(protocol.BAD_FRAME, explained_frame(payload, reason))
+        self._replies.send_refusal(connection, 0, 1, cause, 0)
 
     def _take_for_users(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         """Takes a frame of root, whose bodies count for the users in their tags.

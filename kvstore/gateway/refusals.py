@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from kvstore import protocol
+from kvstore.gateway.json.operations import refusal_of
+from kvstore.gateway.json.parsing import is_json
 from kvstore.protocol.limits import Bound
 from kvstore.protocol_codes import LIMIT_TEXT
 from kvstore.remedies import REMEDIES
@@ -49,9 +51,6 @@ CAUSES: Final = {
 SEVERAL_IN_ENVELOPE: Final = Cause(
     protocol.BAD_FRAME, "a request with an envelope, as from a REQ socket, has one body: send them one by one"
 )
-CHOSEN_ROUTING_ID: Final = protocol.encode_refused(
-    0, 1, protocol.BAD_FRAME, "an encrypted node serves no socket with a routing id: let ZeroMQ choose it"
-)
 # Without users, a command with a user tag is malformed. But a node that has just started may not know of the
 # users yet, so this is no final refusal.
 NO_USERS: Final = Cause(protocol.OVERLOADED, "this node does not know the users yet")
@@ -61,13 +60,20 @@ READ_TIMED_OUT: Final = Cause(protocol.DEADLINE_EXCEEDED, "the deadline passed b
 NO_TURN: Final = Cause(
     protocol.OVERLOADED, "this client or its user writes more than its fair share: try again later"
 )
-UNCONFIRMED: Final = "large answers were not confirmed"
+UNCONFIRMED: Final = "large answers were not confirmed: send confirmed_below with each request"
 NO_MEMORY: Final = Cause(protocol.OVERLOADED, "the memory has no room for this answer: try again later")
 # With this code, clients of every release take their local reads to another node.
 CATCHING_UP: Final = Cause(
     protocol.OVERLOADED, "this node is still applying its log, or waits for its data: try again later"
 )
 WRITE_AT_STOP: Final = Cause(protocol.OUTCOME_UNKNOWN, "the node is stopping")
+
+
+def refusal_of_routing_id(payload: bytes) -> bytes:
+    text = "an encrypted node serves no socket with a routing id: let ZeroMQ choose it"
+    if is_json(payload):
+        return refusal_of(payload, protocol.BAD_REQUEST, text)
+    return protocol.encode_refused(0, 1, protocol.BAD_FRAME, text)
 
 
 def limit_cause(bound: Bound) -> Cause:

@@ -17,6 +17,7 @@ from itertools import count
 from typing import Final
 
 from actors import Actor, Address
+from actors.envelopes import has_envelope
 from actors.reserve import has_room
 from kvstore import protocol
 from kvstore.gateway.callers import KEY_NUMBER_BYTES, Callers
@@ -51,7 +52,7 @@ class _Channel:
 
 
 class Relay:
-    """Owned by the gateway. A connection has at most one channel to each node, so connections bound them."""
+    """Owned by the gateway. A connection has one channel to each node at most, and one for its JSON."""
 
     def __init__(
         self,
@@ -84,9 +85,14 @@ class Relay:
         self._under_way_bytes = 0
         self._bytes_of: Counter[int] = Counter()  # the same, by owner
         self.watch_frames: list[tuple[bytes, int, bytes]] = []  # for the applier, until hand_over()
+        # A channel that this node opens for a client has an envelope in its name, which no other may have.
+        self.on_own_reply: Callable[[bytes, bytes], None] = lambda name, payload: None
 
     def __len__(self) -> int:
         return len(self._open)
+
+    def reaches(self, node: str) -> bool:
+        return self._relays_to(node) and self._host.reaches(node)
 
     def take(self, connection: bytes, payload: bytes) -> None:
         """Takes a client's frame for a channel. Raises MalformedFrame."""
@@ -126,9 +132,9 @@ class Relay:
     def _begin(self, connection: bytes, channel_id: int, node: str) -> _Channel | None:
         if (former := self._channels.pop((connection, node), None)) is not None:
             self._forget(former)
-        is_passable = self._relays_to(node) and self._host.reaches(node)
+        is_passable = self.reaches(node)
         if not is_passable:
-            self._connections.send(connection, channels.reply_head(channel_id))
+            self._reply(connection, channels.reply_head(channel_id))
             if not self._knows(node):
                 return None  # made-up names must not fill the table
         caller = self._callers.get(connection) or self._callers.meet(connection)
@@ -167,7 +173,7 @@ class Relay:
         first, refused = request.first_request_id, max(1, len(request.bodies))
         self._count_refused(request.kind, refused)
         refusal = protocol.encode_refused(first, refused, protocol.OVERLOADED, _NO_ROOM)
-        self._connections.send(channel.connection, channels.reply_head(channel.id) + refusal)
+        self._reply(channel.connection, channels.reply_head(channel.id) + refusal)
 
     def on_returned(self, node: str, message: Returned) -> None:
         channel = self._open.get(message.number)
@@ -178,7 +184,11 @@ class Relay:
             return
         channel.returned += 1
         self._confirm(channel, message.taken)
-        self._connections.send(channel.connection, channels.reply_head(channel.id) + message.frame)
+        self._reply(channel.connection, channels.reply_head(channel.id) + message.frame)
+
+    def _reply(self, connection: bytes, payload: bytes) -> None:
+        send = self.on_own_reply if has_envelope(connection) else self._connections.send
+        send(connection, payload)
 
     def _confirm(self, channel: _Channel, taken: int) -> None:
         while len(channel.under_way) > max(0, channel.sent - taken):
@@ -191,7 +201,7 @@ class Relay:
     def _end(self, channel: _Channel) -> None:
         if channel.number in self._open:
             self._forget(channel)
-            self._connections.send(channel.connection, channels.reply_head(channel.id))
+            self._reply(channel.connection, channels.reply_head(channel.id))
 
     def _forget(self, channel: _Channel) -> None:
         if self._open.pop(channel.number, None) is not None:

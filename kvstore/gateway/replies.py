@@ -9,11 +9,14 @@ from typing import Final
 from actors import Actor
 from kvstore import protocol
 from kvstore.gateway.connections import Connections
+from kvstore.gateway.json.answers import JsonAnswers
+from kvstore.gateway.json.operations import JsonRequest
 from kvstore.gateway.metrics import RequestMeter
 from kvstore.gateway.overview import Overview
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.gateway.refusals import NO_MEMORY, UNCONFIRMED, Cause, limit_cause
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
+from kvstore.gateway.wrong_types import SEARCHED_BYTES, explained, find_bad_request
 from kvstore.protocol.command_decoding import error_result
 
 # The kinds of requests that are metered.
@@ -44,10 +47,17 @@ class Replies:
         self._counters = counters
         self._leader = leader
         self.unread = UnreadReplies(connections.is_open)
+        self.json = JsonAnswers(host, overview, self.unread, meter, counters)
 
     def answer(self, frame: PendingFrame, offset: int, size: int, results: bytes) -> None:
         """Sends the results of `size` requests of a frame, from the one at `offset` on."""
-        first, caller = frame.first_request_id + offset, frame.caller
+        first, caller, request = frame.first_request_id + offset, frame.caller, frame.request
+        if type(request) is JsonRequest:
+            self.json.answer(frame, request, results)
+            return
+        if find_bad_request(results, 0, SEARCHED_BYTES if size > 1 else 3) and frame.kind in OF_STORE:
+            assert isinstance(request, protocol.Request)
+            results = explained(results, request, first)
         if len(results) >= LARGE_REPLY_BYTES and not self._admit_large(frame, first, size, len(results)):
             return
         reply = protocol.encode_results(first, size, results)
@@ -69,6 +79,9 @@ class Replies:
         """Refuses the requests of a frame that are not answered yet: the last `remaining` ones."""
         if cause.code == protocol.OVERLOADED:
             frame.caller.refused += frame.remaining
+        if type(frame.request) is JsonRequest:
+            self.json.refuse(frame, frame.request, cause)
+            return
         first = frame.first_request_id + frame.count - frame.remaining
         self.send_refusal(frame.connection, first, frame.remaining, cause, frame.kind)
 

@@ -70,8 +70,10 @@ class UnreadReplies:
         `name` is that of the connection with the request's envelope.
         """
         name = name or caller.connection
-        if size_bytes < LARGE_REPLY_BYTES:
-            return True
+        return size_bytes < LARGE_REPLY_BYTES or self.hold(caller, last_request_id, size_bytes, now, name)
+
+    def hold(self, caller: Caller, last_request_id: int, size_bytes: int, now: float, name: bytes) -> bool:
+        """As `admit`, but a small reply counts, too."""
         if name != caller.connection and self.is_behind(caller.connection, size_bytes):
             self._forget_silent(now)
         if self.is_behind(caller.connection, size_bytes):

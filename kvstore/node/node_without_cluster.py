@@ -16,8 +16,10 @@ import msgpack
 from actors import Actor, Address, Codec, System, SystemClock, Transport, TransportLimits, ZeroMqTransport
 from kvstore import protocol
 from kvstore.gateway.cluster.peers import Announce, MemberNews
+from kvstore.gateway.json.operations import refusal_of
+from kvstore.gateway.json.parsing import is_json
 from kvstore.gateway.metrics import series_of_status
-from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
+from kvstore.gateway.refusals import refusal_of_routing_id
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.key_file_watch import join_guard
@@ -71,6 +73,9 @@ class WaitingActor(Actor):
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
         for connection, payload in frames:
+            if is_json(payload):
+                self.send_frame(port, connection, refusal_of(payload, protocol.NOT_MEMBER, self._refusal()))
+                continue
             try:
                 request = protocol.decode_request(payload)
             except protocol.MalformedFrame as error:
@@ -178,7 +183,7 @@ def build_waiting_system(
     system.open_peer_port(settings.peer)
     system.open_client_port(actor, CLIENT_PORT, settings.client)
     if isinstance(transport, ZeroMqTransport):
-        transport.refuse_routing_ids_with(CLIENT_PORT, CHOSEN_ROUTING_ID)
+        transport.refuse_routing_ids_with(CLIENT_PORT, refusal_of_routing_id)
     return system, actor
 
 

@@ -33,7 +33,7 @@ from kvstore.gateway.connections import CLIENT_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.metrics import series_of_loop
 from kvstore.gateway.overview import ConnectionCounts, MemoryUse, Sources
-from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
+from kvstore.gateway.refusals import refusal_of_routing_id
 from kvstore.node.certificate_watch import CertificateWatch, tls_files
 from kvstore.node.clock_notes import ClockNotes
 from kvstore.node.config.settings import NodeSettings
@@ -103,7 +103,7 @@ def build_system(
         clock,
         make_codec(),
         cluster_id=origin.cluster_id,
-        incarnation=rng.getrandbits(63),
+        incarnation=rng.getrandbits(53),  # clients compare it as `watch_id`, also in JavaScript
         storage_id=origin.storage_id,
         # A node must listen to members that its own configuration does not have yet (dissertation 4.1).
         welcomes_strangers=True,
@@ -176,7 +176,7 @@ def _open_ports(
     if isinstance(transport, ZeroMqTransport):
         for port in system.ports:
             transport.track_origins(port)
-        transport.refuse_routing_ids_with(CLIENT_PORT, CHOSEN_ROUTING_ID)
+        transport.refuse_routing_ids_with(CLIENT_PORT, refusal_of_routing_id)
 
 
 def _make_sources(applier: StoreApplier, transport: Transport, gauge: MemoryGauge | None) -> Sources:
@@ -208,6 +208,8 @@ def _make_sources(applier: StoreApplier, transport: Transport, gauge: MemoryGaug
         sources.memory = memory
         sources.has_memory_for = headroom.admits
     sources.is_open, sources.address_of = _port(transport, CLIENT_PORT)
+    if isinstance(transport, ZeroMqTransport):
+        sources.send_tracked = partial(transport.send_tracked, CLIENT_PORT)
     return sources
 
 

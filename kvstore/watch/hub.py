@@ -92,7 +92,8 @@ class WatchHub:
         assert 1 <= incarnation <= MAX_INCARNATION, f"incarnation {incarnation} is out of range"
         self.revision = FIRST_REVISION  # of the store, as fed so far
         self.counters: Counter[str] = Counter()
-        self._next_epoch = incarnation << 32  # each new stream has an epoch of its own
+        # Each new stream has an epoch of its own. Epochs stay below 2^53, which JavaScript can tell apart.
+        self._next_epoch = incarnation << 21
         self._max_streams = max_streams
         self._max_path_prefixes = max_path_prefixes
         self._max_queued_bytes = max_queued_bytes

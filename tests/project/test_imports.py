@@ -23,7 +23,7 @@ from tests.project.tree import PACKAGES, ROOT, python_files, source
 PURE = frozenset(
     {"__future__", "abc", "array", "bisect", "collections", "contextlib", "dataclasses", "enum", "functools"}
     | {"hashlib", "heapq", "itertools", "json", "math", "operator", "re", "struct", "types", "typing"}
-    | {"weakref", "zlib"}
+    | {"base64", "weakref", "zlib"}
 )
 ANYTHING = frozenset(sys.stdlib_module_names)
 # By these, too, code has effects that its caller does not see.
@@ -274,9 +274,7 @@ TABLE = {
     ),
     # It is a program beside the nodes: all that it knows of a cluster comes from a client.
     "kvstore/etcd": Room((*PROXY, "kvstore.key_files", "kvstore.process.passwords"), ANYTHING),
-    "kvstore/etcd/proto": Room(
-        ("kvstore.etcd.proto", "kvstore.client"), PURE | {"base64", "binascii", "sys"}
-    ),
+    "kvstore/etcd/proto": Room(("kvstore.etcd.proto", "kvstore.client"), PURE | {"binascii", "sys"}),
     "kvstore/etcd/http2": Room(("kvstore.etcd.http2",), PURE | {"hpack"}),
     "kvstore/etcd/services": Room((*PROXY, "kvstore.process.passwords", "kvstore.protocol.leases"), ANYTHING),
     "kvstore/etcd/server": Room(
@@ -391,7 +389,14 @@ FACES = frozenset({"assentd", "raft", "kvstore.client", "kvstore.recipes"})
 # These folders are subjects and not layers, so each counts as a part of its parent.
 SUBJECTS = {
     f"kvstore/{each}": f"kvstore/{Path(each).parent}"
-    for each in ("gateway/admission", "gateway/alarms", "gateway/cluster", "node/config", "node/seeded")
+    for each in (
+        "gateway/admission",
+        "gateway/alarms",
+        "gateway/cluster",
+        "gateway/json",
+        "node/config",
+        "node/seeded",
+    )
 }
 TABLE.update({subject: TABLE[parent] for subject, parent in SUBJECTS.items()})
 

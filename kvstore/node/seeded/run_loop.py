@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 
 from actors import Actor, Address, Clock, Codec, System, Transport, ZeroMqTransport
-from kvstore.gateway.refusals import CHOSEN_ROUTING_ID
+from kvstore.gateway.refusals import refusal_of_routing_id
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import check_ids, has_outdated_list
 from kvstore.node.node_without_cluster import CLIENT_PORT
@@ -131,7 +131,7 @@ class RunLoop:
         system.open_peer_port(settings.peer)
         system.open_client_port(actor, CLIENT_PORT, settings.client)
         if isinstance(transport, ZeroMqTransport):
-            transport.refuse_routing_ids_with(CLIENT_PORT, CHOSEN_ROUTING_ID)
+            transport.refuse_routing_ids_with(CLIENT_PORT, refusal_of_routing_id)
         return system
 
     def seeding(self) -> Seeding:

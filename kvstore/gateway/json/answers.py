@@ -1,0 +1,184 @@
+"""Sends the answers in JSON, and counts them in their real size.
+
+A long answer is rendered over several turns. A client of JSON confirms nothing, so such an answer counts as
+unread from its first slice until it has left the transport's queue.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from itertools import count
+from math import inf
+from typing import Final
+
+from actors import Actor
+from actors.envelopes import MAX_ENVELOPE_PARTS, with_envelope
+from kvstore import protocol
+from kvstore.gateway.callers import Caller
+from kvstore.gateway.connections import CLIENT_PORT
+from kvstore.gateway.json import rendering
+from kvstore.gateway.json.operations import JsonRequest, Mistake
+from kvstore.gateway.metrics import RequestMeter
+from kvstore.gateway.overview import Overview
+from kvstore.gateway.pending_requests import PendingFrame
+from kvstore.gateway.refusals import CAUSES, NO_MEMORY, READ_TIMED_OUT, Cause, limit_cause
+from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
+from raft.actor_messages import Reason
+
+SHORT_RESULT_BYTES: Final = 2 << 10  # rendered at once
+TURN_BYTES: Final = 256 << 10  # rendered in one turn, which takes a few milliseconds
+RENDER_SECONDS: Final = 1.0  # beyond the request's deadline
+_UNREAD: Final = Cause(protocol.OVERLOADED, "too many long answers wait for this client: read them first")
+_FULL_ENVELOPE: Final = [b""] * MAX_ENVELOPE_PARTS  # with one more part, no client can send it
+
+
+@dataclass(slots=True)
+class _Draft:
+    frame: PendingFrame
+    request: JsonRequest
+    account: bytes  # its name among the unread replies
+    rest: Iterator[bytes]
+    result_bytes: int
+    text: bytearray = field(default_factory=bytearray)
+
+
+class JsonAnswers:
+    """Owned by the gateway, which calls `work` in each turn while there are `drafts`."""
+
+    def __init__(
+        self,
+        host: Actor,
+        overview: Overview,
+        unread: UnreadReplies,
+        meter: RequestMeter,
+        counters: Counter[str],
+    ) -> None:
+        self._host = host
+        self._overview = overview
+        self._unread = unread
+        self._meter = meter
+        self._counters = counters
+        self._numbers = count()
+        self.drafts: deque[_Draft] = deque()  # the oldest first
+        # By connection: the accounts of the answers in its queue, each with a test of whether it has left.
+        self._queued: dict[bytes, deque[tuple[bytes, Callable[[], bool]]]] = {}
+
+    def answer(self, frame: PendingFrame, request: JsonRequest, result: bytes) -> None:
+        slices = rendering.answer(request.render, result)
+        if len(result) <= SHORT_RESULT_BYTES or request.kind == protocol.WRITE:
+            self._send_result(frame, request, b"".join(slices) + request.tail)
+            return
+        if not self.drafts:
+            self._release_sent()
+        account = with_envelope(frame.caller.connection, [*_FULL_ENVELOPE, b"%d" % next(self._numbers)])
+        if self._has_room(draft := _Draft(frame, request, account, slices, len(result)), len(result)):
+            self.drafts.append(draft)
+
+    def refuse(self, frame: PendingFrame, request: JsonRequest, cause: Cause) -> None:
+        self._meter.refused[frame.kind, cause.code] += 1
+        self.send(frame.connection, frame.caller, rendering.failure(*cause) + request.tail)
+
+    def refuse_mistake(self, connection: bytes, caller: Caller, mistake: Mistake) -> None:
+        self._counters["malformed_client_frame"] += 1
+        self._meter.refused[0, mistake.code] += 1
+        self.send(connection, caller, rendering.failure(mistake.code, mistake.message) + mistake.tail)
+
+    def send(self, connection: bytes, caller: Caller, payload: bytes, account: bytes = b"") -> None:
+        self._meter.sent_bytes += len(payload)
+        caller.sent_bytes += len(payload)
+        if account and len(payload) >= LARGE_REPLY_BYTES and (send := self._overview.sources.send_tracked):
+            self._queued.setdefault(caller.connection, deque()).append((account, send(connection, payload)))
+            return
+        self._host.send_frame(CLIENT_PORT, connection, payload)
+        if account:
+            self._release(account)
+
+    def work(self, now: float) -> None:
+        """Half of a turn is for the oldest drafts, and half for the newest, which need not wait for a crowd.
+
+        Equal turns for all would let a large crowd miss its deadline as a whole.
+        """
+        self._release_sent()
+        while self.drafts and self.drafts[0].frame.expires_at + RENDER_SECONDS <= now:
+            self._give_up(self.drafts.popleft(), READ_TIMED_OUT)
+        for end in (0, -1):
+            left_bytes = TURN_BYTES // 2
+            while self.drafts and left_bytes > 0:
+                draft = self.drafts[end]
+                until_bytes = len(draft.text) + left_bytes
+                if not self._render(draft, until_bytes):
+                    del self.drafts[end]
+                left_bytes = until_bytes - len(draft.text)
+
+    def tend(self, now: float) -> None:
+        """Unlike a binary reply, a queued answer is known to be unread, however long its client is silent."""
+        self._release_sent()
+        for queue in self._queued.values():
+            for account, _ in queue:
+                self._unread.confirm(account, 0, now)
+
+    def stop(self) -> None:
+        while self.drafts:
+            self._give_up(self.drafts.popleft(), CAUSES[Reason.SHUTTING_DOWN])
+
+    def _render(self, draft: _Draft, until_bytes: int) -> bool:
+        """Returns whether the draft needs another turn."""
+        text, before_bytes = draft.text, len(draft.text)
+        for each in draft.rest:
+            text += each
+            if len(text) >= until_bytes:
+                return self._has_room(draft, len(text) - before_bytes)
+        text += draft.request.tail
+        draft.result_bytes = 0
+        if self._has_room(draft, len(text)):
+            self._send_result(draft.frame, draft.request, bytes(text), draft.account)
+        return False
+
+    def _has_room(self, draft: _Draft, new_bytes: int) -> bool:
+        """Counts a draft in its present size, or refuses its request."""
+        unread, caller, now = self._unread, draft.frame.caller, self._host.now()
+        size_bytes = max(draft.result_bytes, len(draft.text))
+        self._release(draft.account)
+        if new_bytes >= LARGE_REPLY_BYTES and not self._overview.sources.has_memory_for(new_bytes):
+            cause = NO_MEMORY
+        elif unread.hold(caller, 0, size_bytes, now, draft.account):
+            return True
+        elif unread.is_behind(caller.connection, size_bytes):
+            cause = _UNREAD
+        else:
+            bound = self._overview.reached("unread_bytes", unread.total_bytes, unread.max_total_bytes, now)
+            cause = limit_cause(bound)
+        caller.refused += 1
+        self._counters["refused_overloaded"] += 1
+        self._give_up(draft, cause)
+        return False
+
+    def _send_result(
+        self, frame: PendingFrame, request: JsonRequest, payload: bytes, account: bytes = b""
+    ) -> None:
+        self._meter.answered[frame.kind] += 1
+        self.send(frame.connection, frame.caller, payload, account)
+        if (throttle := frame.caller.tenant.throttle) is not None:
+            # So far, the request has counted in the size of its body.
+            surplus_bytes = max(0, frame.size_bytes - len(request.body))
+            throttle.note_answer(len(payload) + surplus_bytes, self._host.now())
+
+    def _give_up(self, draft: _Draft, cause: Cause) -> None:
+        self._release(draft.account)
+        self.refuse(draft.frame, draft.request, cause)
+
+    def _release_sent(self) -> None:
+        for connection, queue in list(self._queued.items()):
+            while queue:
+                account, has_left = queue[0]
+                if not has_left():
+                    break
+                queue.popleft()
+                self._release(account)
+            if not queue:
+                del self._queued[connection]
+
+    def _release(self, account: bytes) -> None:
+        self._unread.confirm(account, inf, self._host.now())

@@ -1,0 +1,114 @@
+"""Reads the fields of a request in JSON, within limits of time and memory. Mistakes raise ValueError."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode
+from typing import Any, Final, TypeAlias
+
+from kvstore.protocol_codes import MAX_INTEGER
+
+Pairs: TypeAlias = tuple[tuple[str, Any], ...]
+"""An object. A dict would hide that a field is given twice."""
+
+MAX_EXACT: Final = 2**53 - 1  # the sender's language may have rounded a larger number
+MAX_STRINGS: Final = 32
+MAX_SKELETON: Final = 512  # characters outside strings; this bounds nesting, items and digits
+MAX_ID_LENGTH: Final = 128
+
+is_json: Final = re.compile(rb"[ \t\r\n]{0,%d}\{" % MAX_SKELETON).match
+_is_digits: Final = re.compile("[0-9]{1,19}").fullmatch
+_decoder: Final = json.JSONDecoder(object_pairs_hook=tuple)
+_TYPE_NAMES: Final[dict[type, str]] = {list: "an array", tuple: "an object"}
+
+
+def parse(payload: bytes) -> Pairs:
+    """Takes a frame for which `is_json` holds."""
+    try:
+        text = payload.decode()
+        pairs: Pairs = _decoder.decode(text) if len(text) <= MAX_SKELETON else _parse_long(text)
+    except UnicodeDecodeError as error:
+        raise ValueError(
+            f'byte {error.start} is not UTF-8; send other bytes as {{"base64": "..."}}'
+        ) from None
+    except (json.JSONDecodeError, RecursionError) as error:
+        raise ValueError(f"the request is not valid JSON: {error}") from None
+    return pairs
+
+
+def _parse_long(text: str) -> Any:
+    """Takes out the strings, and parses the rest only if it is short.
+
+    Megabytes of empty arrays would otherwise hold up the node for as long as an election timeout.
+    """
+    strings: list[str] = []
+    skeleton, at, room = "", 0, MAX_SKELETON
+    while True:
+        quote = text.find('"', at)
+        end = len(text) if quote < 0 else quote
+        skeleton += text[at : min(end, at + MAX_SKELETON)]
+        room -= end - at
+        if room < 0 or (quote >= 0 and len(strings) == MAX_STRINGS):
+            raise ValueError(_too_many_parts(skeleton, strings))
+        if quote < 0:
+            break
+        skeleton += f'"{len(strings)}"'
+        string, at = _decoder.raw_decode(text, quote)
+        strings.append(string)
+    try:
+        return _with_strings(_decoder.decode(skeleton), strings)
+    except json.JSONDecodeError as error:  # its position is one in the skeleton
+        raise ValueError(f"the request is not valid JSON: {error.msg}") from None
+
+
+def _with_strings(item: Any, strings: list[str]) -> Any:
+    if type(item) is tuple:
+        return tuple([_with_strings(each, strings) for each in item])
+    return strings[int(item)] if type(item) is str else item
+
+
+def _too_many_parts(skeleton: str, strings: list[str]) -> str:
+    """The usual cause is a document that was not turned into a string."""
+    for name, first in re.findall(r'"(\d+)"\s*:\s*[\[{]\s*(?:"(\d+)")?', skeleton):
+        if not first or strings[int(first)] != "base64":
+            return f"{quoted(strings[int(name)])} must not be an array or an object; send it as a string"
+    return f"a request has at most {MAX_STRINGS} strings, and {MAX_SKELETON} characters outside them"
+
+
+def echo_of(given: object) -> bytes:
+    """Returns the text with which an answer repeats this id."""
+    if type(given) is int or (type(given) is float and given.is_integer()):
+        return b',"id":%d' % given  # of any size, since it means nothing to the node
+    if type(given) is not str or len(given) > MAX_ID_LENGTH:
+        raise ValueError(f"id must be an integer, or a string of at most {MAX_ID_LENGTH} characters")
+    return b',"id":' + to_bytes("id", json.dumps(given, ensure_ascii=False))
+
+
+def to_integer(name: str, given: object) -> int:
+    if (type(given) is int or (type(given) is float and given.is_integer())) and 0 <= given <= MAX_INTEGER:
+        if given > MAX_EXACT:
+            raise ValueError(f"{name} is 2^53 or more, and may have been rounded; send it as a string")
+        return int(given)
+    if type(given) is str and _is_digits(given) and int(given) <= MAX_INTEGER:
+        return int(given)
+    raise ValueError(f"{name} must be an integer from 0 to 2^63 - 1, not {quoted(given)}")
+
+
+def to_bytes(name: str, given: object) -> bytes:
+    if type(given) is str:
+        try:
+            return given.encode()
+        except UnicodeEncodeError:
+            raise ValueError(f"{name} contains half of a surrogate pair") from None
+    if type(given) is not tuple or len(given) != 1 or given[0][0] != "base64":
+        raise ValueError(f'{name} must be a string or {{"base64": "..."}}, not {quoted(given)}')
+    try:
+        return b64decode(given[0][1], validate=True)
+    except (ValueError, TypeError):
+        raise ValueError(f"{name} must be standard base64, with padding and without line breaks") from None
+
+
+def quoted(given: object) -> str:
+    """Returns what a message calls something that the client has sent. It is short, and ASCII."""
+    return _TYPE_NAMES.get(type(given)) or json.dumps(given[:40] if type(given) is str else given)

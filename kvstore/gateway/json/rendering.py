@@ -1,0 +1,164 @@
+"""Turns the results of the binary protocol into answers in JSON.
+
+Each renderer yields the text in slices that take well under a millisecond, so that the gateway can do other
+work between them. It leaves the object open for the request's id.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Callable, Iterator
+from itertools import islice
+from json.encoder import encode_basestring
+from typing import Any, Final, TypeAlias
+
+import msgpack
+
+from kvstore import protocol
+
+Render: TypeAlias = Callable[[bytes], Iterator[bytes]]
+"""Takes a packed result whose code is OK."""
+
+LIST_BYTES: Final = 1 << 20
+_SLICE: Final = 48 << 10  # of a value; a multiple of 3, so that slices of base64 can be joined
+_NUMBERS: Final = b',"create_revision":%d,"mod_revision":%d,"version":%d,"lease":%d'
+_BOOLEANS: Final = b"false", b"true"
+_EVENTS: Final = {protocol.EVENT_PUT: b'{"type":"put",', protocol.EVENT_DELETE: b'{"type":"delete",'}
+_NO_LEADER: Final = protocol.NO_LEADER, protocol.NOT_LEADER, protocol.TRANSFERRING
+
+
+def failure(code: int, message: str) -> bytes:
+    """Renders an error result or a refusal."""
+    if code in _NO_LEADER:
+        code, message = protocol.NO_LEADER, "this node reaches no leader at the moment: try again"
+    elif code == protocol.CONFLICT_WITH_LEADER or code not in protocol.CODE_NAMES:
+        code = protocol.OUTCOME_UNKNOWN
+    retry = code >= protocol.NOT_LEADER and code != protocol.OUTCOME_UNKNOWN
+    return _failure(protocol.CODE_NAMES[code], message, retry=retry)
+
+
+def _failure(error: str, message: str, *, retry: bool = False) -> bytes:
+    fields = error.encode(), encode_basestring(message).encode(), _BOOLEANS[retry]
+    return b'{"ok":false,"error":"%b","message":%b,"retry":%b' % fields
+
+
+def answer(render: Render, result: bytes) -> Iterator[bytes]:
+    if result[1] == protocol.OK:  # the code follows the array's head
+        return render(result)
+    code, message, *_ = msgpack.unpackb(result)
+    return iter([failure(code, message)])
+
+
+def put(result: bytes) -> Iterator[bytes]:
+    yield b'{"ok":true,"revision":%d' % msgpack.unpackb(result)[1]
+
+
+def deleted(result: bytes) -> Iterator[bytes]:
+    _, revision, count, *_ = msgpack.unpackb(result)
+    yield b'{"ok":true,"revision":%d,"deleted":%d' % (revision, count)
+
+
+def conditional(render: Render, wanted: int, result: bytes) -> Iterator[bytes]:
+    _, _, succeeded, results = msgpack.unpackb(result)
+    if succeeded:
+        yield from render(msgpack.packb(results[0]))
+    else:
+        yield _failure(
+            "condition_failed", f"the mod_revision is not {wanted}" if wanted else "the key exists"
+        )
+
+
+def granted(result: bytes) -> Iterator[bytes]:
+    _, revision, lease, ttl = msgpack.unpackb(result)
+    yield b'{"ok":true,"revision":%d,"lease":%d,"ttl":%d' % (revision, lease, ttl)
+
+
+def renewed(result: bytes) -> Iterator[bytes]:
+    _, revision, [ttl] = msgpack.unpackb(result)
+    if ttl:
+        yield b'{"ok":true,"revision":%d,"ttl":%d' % (revision, ttl)
+    else:
+        yield failure(protocol.LEASE_NOT_FOUND, "the lease has ended, or never existed")
+
+
+def found(key: bytes, result: bytes) -> Iterator[bytes]:
+    _, revision, _, _, records = msgpack.unpackb(result)
+    head = b'{"ok":true,"revision":%d,' % revision
+    if records:
+        yield from _record(head, records[0], b"")
+    else:
+        yield b'%b"key":%b,"value":null%b' % (head, _text(key), _NUMBERS % (0, 0, 0, 0))
+
+
+def listed(revision: int, result: bytes) -> Iterator[bytes]:
+    """`revision` is that of the request. A result names the store's newest one, whichever was read."""
+    items = _items_of(result)
+    _, newest, _, more = islice(items, 4)
+    yield b'{"ok":true,"revision":%d,"items":[' % (revision or newest)
+    size_bytes = 0
+    for record in islice(items, items.read_array_header()):
+        if size_bytes >= LIST_BYTES:
+            more = True
+            break
+        yield from _record(b",{" if size_bytes else b"{", record, b"}")
+        key, value, *_ = record
+        size_bytes += len(key) + len(value)
+    yield b'],"more":' + _BOOLEANS[more]
+
+
+def changed(after_revision: int, result: bytes) -> Iterator[bytes]:
+    """The answer's revision is the one up to which it has all events."""
+    items = _items_of(result)
+    _, newest, _, _, more = islice(items, 5)
+    if after_revision > newest:
+        yield failure(protocol.FUTURE_REVISION, f"after_revision is beyond the newest revision, {newest}")
+        return
+    yield b'{"ok":true,"events":['
+    last, comma = after_revision, b""
+    for _ in range(items.read_array_header()):
+        items.read_array_header()
+        last = items.unpack()
+        for kind, *record in islice(items, items.read_array_header()):
+            yield from _record(comma + _EVENTS[kind], record, b"}")
+            comma = b","
+    yield b'],"more":%b,"revision":%d' % (_BOOLEANS[more], last if more else newest)
+
+
+def _items_of(result: bytes) -> msgpack.Unpacker:
+    unpacker = msgpack.Unpacker(max_buffer_size=len(result))
+    unpacker.feed(result)
+    unpacker.read_array_header()
+    return unpacker
+
+
+def _record(head: bytes, record: list[Any], tail: bytes) -> Iterator[bytes]:
+    key, value, *numbers = record
+    tail = _NUMBERS % tuple(numbers) + tail
+    if len(value) <= _SLICE:
+        yield b'%b"key":%b,"value":%b%b' % (head, _text(key), _text(value), tail)
+    else:
+        yield b'%b"key":%b,"value":' % (head, _text(key))
+        yield from _long_text(value)
+        yield tail
+
+
+def _text(data: bytes) -> bytes:
+    try:
+        return encode_basestring(data.decode()).encode()
+    except UnicodeDecodeError:
+        return b'{"base64":"%b"}' % b64encode(data)
+
+
+def _long_text(data: bytes) -> Iterator[bytes]:
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        yield b'{"base64":"'
+        for start in range(0, len(data), _SLICE):
+            yield b64encode(data[start : start + _SLICE])
+        yield b'"}'
+    else:
+        yield b'"'
+        for start in range(0, len(text), _SLICE):
+            yield encode_basestring(text[start : start + _SLICE])[1:-1].encode()
+        yield b'"'
