@@ -219,7 +219,8 @@ REMEDIES: Final = {
         "The founders of {subject} could found a second cluster",
         "If {subject} has --cluster, restart it with --join and the client endpoints of the other members in "
         "its place. With seeds, name more than half of the voters in --founders, or in --seeds if you give "
-        "no --founders. Give all nodes the same list, and restart them one by one.",
+        "no --founders. Give all nodes the same list, and restart them one by one. With the Helm chart, only "
+        "the restart is needed: `kubectl rollout restart statefulset NAME`.",
         alarm_after_seconds=0.0,
     ),
     "founder_missing": Remedy(
