@@ -46,7 +46,7 @@ podSecurityContext: {}
 # Its nodeAffinity holds for all pods. Its other rules hold for the nodes, beside those of `spread`.
 affinity: {}
 
-# For the pods of the two Jobs alone, such as to keep a sidecar out that would never end.
+# For the pods of the Jobs alone, such as to keep a sidecar out that would never end.
 jobs:
   podLabels: {}
   podAnnotations: {}
@@ -108,12 +108,15 @@ archive:
     requests: {cpu: 50m, memory: 512Mi}
 
 # Where a new cluster gets its state, in place of archive.address. If nothing is there, the nodes wait.
+# It is s3://BUCKET/PATH, a path in extraVolumeMounts, or /backup/FILE for one of the single backups below.
+# With /backup/FILE, only one node runs until you empty this value again: see docs/reference/chart.md.
 # For clients that keep revisions in 32 bits, also set settings.bump_revision, such as to 100000000.
 restoreFrom: ""
 
 # Single backups on a volume of their own.
 backups:
   enabled: false
+  encrypted: false  # true: with the key in archive.encryptionSecret, which needs no archive.address
   every: 1h
   size: 20Gi
   className: ""

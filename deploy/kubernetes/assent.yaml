@@ -1,6 +1,6 @@
 # Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# `make manifests` has made this file from the chart in deploy/helm (5a380fe789a7).
+# `make manifests` has made this file from the chart in deploy/helm (0c9e20a985a3).
 ---
 apiVersion: v1
 kind: Service
@@ -173,6 +173,7 @@ metadata:
 rules:
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [assent]}
 - {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [""], resources: [secrets], verbs: [patch], resourceNames: [assent-keys]}
 - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: ["assent-keys"]}
 - {apiGroups: [""], resources: [secrets], verbs: [get, patch], resourceNames: ["assent-backup"]}
 - {apiGroups: [""], resources: [secrets], verbs: [create]}

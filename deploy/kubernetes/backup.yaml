@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (5a380fe789a7).
+# `make manifests` has made this file from the chart in deploy/helm (0c9e20a985a3).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

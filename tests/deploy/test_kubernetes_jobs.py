@@ -3,18 +3,20 @@
 import json
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
 
 from kvstore import cli
-from kvstore.cli.admin import kubernetes, kubernetes_api
+from kvstore.cli.admin import first_users, kubernetes, kubernetes_api
 from kvstore.client import Client, PermissionDenied
 from kvstore.client.ops.cluster import Cluster
-from kvstore.key_files import read_client_keys, read_cluster_keys, write_client_keys
+from kvstore.key_files import read_client_keys, read_cluster_keys, write_client_keys, write_endpoints
 from kvstore.process.passwords import is_right
 from tests.deploy.small_kubernetes import TOKEN, SmallKubernetes
 from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.waiting import wait_for
 from tests.kvstore.http.served_site import CERTIFICATES
 
 USERS = {"shop": {"write": ["/shop"], "readPrefix": ["shared"]}}
@@ -181,6 +183,69 @@ def test_root_gets_the_password_of_a_secret_and_a_user_that_exists_is_left_alone
     assert finish(users) == 0
     assert is_right("sesame", root.users.show("root").password) and not root.users.show("root").keys
     assert root.users.show("shop") == before and api.secrets.keys() == {"keys", "word"}
+
+
+@pytest.mark.full
+def test_two_jobs_at_once_make_a_user_once(api, root, monkeypatch):
+    make, calls = first_users._make, []
+
+    def make_slowly(*arguments):
+        calls.append(arguments)
+        wait_for(lambda: len(calls) > 1 or root.prefix("assent/first-users-lock").count > 1, "the other Job")
+        make(*arguments)
+
+    monkeypatch.setattr(first_users, "_make", make_slowly)
+    given = root, None, kubernetes_api.Kubernetes(), "assent-user-", first_users.parse_users('{"root": {}}')
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(lambda _: first_users.make_first_users(*given), range(2)))
+    assert len(calls) == 1
+
+
+@pytest.mark.full
+def test_credentials_that_an_empty_cluster_replaced_return_with_the_data(api, root, tmp_path, monkeypatch):
+    users = USERS | {"ann": {"password": True}, "root": {"admin": True, "password": True}}
+    monkeypatch.setenv("FIRST_USERS", json.dumps(users))
+
+    def secrets():
+        return {(name, *file) for name in users for file in api.secrets[f"assent-user-{name}"].items()}
+
+    assert job("finish") == 0
+    before = secrets()
+    with KeyedCluster(tmp_path / "empty", size=1) as empty, monkeypatch.context() as patch:
+        write_client_keys(file := tmp_path / "empty/root.key", empty.client_keys())
+        patch.setitem(api.secrets, "keys", {each.name: each.read_bytes() for each in (empty.file, file)})
+        patch.setenv("ASSENT_ENDPOINTS", empty.endpoints[0])
+        for _ in range(2):
+            assert job("finish") == 0 and not before & secrets()
+    for _ in range(2):
+        assert job("finish") == 0 and before <= secrets()
+
+
+@pytest.mark.full
+def test_key_files_follow_the_pods_unless_somebody_chose_their_endpoints(api, root, tmp_path, capsys):
+    assert finish(USERS) == 0
+    places = ("keys", "cluster.key"), ("keys", "root.key"), ("assent-user-shop", "shop.key")
+    now = read_client_keys(saved(api, *places[2], tmp_path)).endpoints
+
+    def files():
+        return [api.secrets[secret][name] for secret, name in places]
+
+    def with_endpoints(*endpoints):
+        for secret, name in places:
+            write_endpoints(saved(api, secret, name, tmp_path), endpoints)
+            api.secrets[secret][name] = (tmp_path / name).read_bytes()
+        return files()
+
+    right, first = with_endpoints(*now), "tcp://assent-0.assent.shop.svc:7001"
+    for endpoint in (first, "tcp://assent.shop.svc:7001"):
+        with_endpoints(endpoint)
+        assert finish(USERS) == 0 and files() == right
+    chosen = with_endpoints(first, "tcp://balancer:7001")
+    assert finish(USERS) == 0 and files() == chosen
+    old = with_endpoints(first)
+    api.failures = {"PATCH": [403]}  # as for an existingSecret
+    assert finish(USERS) == 0 and files() == [*old[:2], right[2]]
+    assert "assent keys endpoints" in capsys.readouterr().out
 
 
 def backup_keys(api, folder):

@@ -25,17 +25,34 @@ With --reuse-values, Helm takes the defaults of the installed chart. So each val
 {{- .Values.restoreFrom | default .Values.archive.address -}}
 {{- end }}
 
+{{/* Not empty while the source is on the volume of the single backups. */}}
+{{- define "assent.restoresBackup" -}}
+{{- if hasPrefix "/backup/" .Values.restoreFrom }}true{{ end -}}
+{{- end }}
+
+{{/* Only one machine can mount that volume, so one node restores, and the others join it later. */}}
+{{- define "assent.voters" -}}
+{{- if include "assent.restoresBackup" . }}1{{ else }}{{ .Values.voters }}{{ end -}}
+{{- end }}
+
 {{/* The pod learns its namespace when it starts, so that rendered files fit every namespace. */}}
 {{- define "assent.namespace" -}}
 - name: NAMESPACE
   valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
 {{- end }}
 
-{{/* The first three pods, which no change of the number of voters takes away. Clients learn the others. */}}
+{{/*
+The first three pods, which growing does not take away. Clients learn the others. A single pod is named by the
+headless Service, which will also lead to later pods. Unlike NAME-client, it reaches a node that is not ready.
+*/}}
 {{- define "assent.endpoints" -}}
 {{- $name := include "assent.name" . -}}
-{{- range $number := until (int (min 3 .Values.voters)) -}}
+{{- if eq (include "assent.voters" .) "1" -}}
+tcp://{{ $name }}.$(NAMESPACE).svc:7001
+{{- else -}}
+{{- range $number := until 3 -}}
 {{- if $number }},{{ end }}tcp://{{ $name }}-{{ $number }}.{{ $name }}.$(NAMESPACE).svc:7001
+{{- end -}}
 {{- end -}}
 {{- end }}
 
@@ -156,12 +173,21 @@ securityContext:
 {{/* Refuses what the schema cannot know, or cannot explain. */}}
 {{- define "assent.checks" -}}
 {{- $name := include "assent.name" . -}}
-{{- $voters := int .Values.voters -}}
+{{- $voters := int (include "assent.voters" .) -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 {{- $now := int .spec.replicas -}}
+{{- if and (gt $now 1) (include "assent.restoresBackup" $) -}}
+{{- fail "only a new installation restores a backup. docs/reference/chart.md#single-backups has the steps." -}}
+{{- end -}}
 {{- if le (mul 2 $voters) $now -}}
 {{- fail (printf "%d of the %d nodes would not be a majority, so this change is refused. docs/reference/chart.md says how to shrink further." $voters $now) -}}
 {{- end -}}
+{{- end -}}
+{{- if regexMatch "^/backup(/encrypted)?/?$" .Values.restoreFrom -}}
+{{- fail "restoreFrom must name one backup, such as /backup/assent-20261229T090000Z." -}}
+{{- end -}}
+{{- if and .Values.backups.encrypted (not .Values.archive.encryptionSecret) -}}
+{{- fail "backups.encrypted needs archive.encryptionSecret, which has the key." -}}
 {{- end -}}
 {{- with .Values.etcd -}}
 {{- if and .enabled (eq (not .tlsSecret) (not .insecure)) -}}

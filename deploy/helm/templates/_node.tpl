@@ -34,6 +34,7 @@ scheduler gives no points to a machine that lacks its label. A shared machine we
 {{- define "assent.nodePod" }}
 {{- $name := include "assent.name" . }}
 {{- $etcd := .Values.etcd }}
+{{- $restoresBackup := include "assent.restoresBackup" . }}
     metadata:
       {{- include "assent.podMetadata" (list . $name dict) | nindent 6 }}
     spec:
@@ -100,10 +101,11 @@ scheduler gives no points to a machine that lacks its label. A shared machine we
           valueFrom: {secretKeyRef: {name: {{ include "assent.backupSecret" $ }}, key: allow-empty-source, optional: true}}
         {{- end }}
         {{- end }}
-        {{- if .Values.archive.encryptionSecret }}
+        {{- /* A node with a key refuses a plain backup. */}}
+        {{- if and .Values.archive.encryptionSecret (or (not $restoresBackup) (hasSuffix ".encrypted" .Values.restoreFrom)) }}
         - {name: ASSENT_ENCRYPTION_KEY, value: /encryption/encryption.key}
         {{- end }}
-        {{- range $setting, $value := .Values.settings }}
+        {{- range $setting, $value := ternary .Values.settings (omit .Values.settings "no_founding") (not $restoresBackup) }}
         {{- /* Helm would write a large number with an exponent. */}}
         - {name: ASSENT_{{ upper $setting }}, value: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}}
         {{- end }}
@@ -139,6 +141,9 @@ scheduler gives no points to a machine that lacks its label. A shared machine we
         {{- if and $etcd.enabled $etcd.tlsSecret }}
         - {name: tls, mountPath: /tls, readOnly: true}
         {{- end }}
+        {{- if $restoresBackup }}
+        - {name: backup, mountPath: /backup, readOnly: true}
+        {{- end }}
         {{- include "assent.extraVolumeMounts" . }}
       volumes:
       - name: keys
@@ -153,6 +158,10 @@ scheduler gives no points to a machine that lacks its label. A shared machine we
       {{- if not .Values.storage.persistent }}
       - name: data
         emptyDir: {}
+      {{- end }}
+      {{- if $restoresBackup }}
+      - name: backup
+        persistentVolumeClaim: {claimName: {{ $name }}-backup}
       {{- end }}
       {{- include "assent.extraVolumes" . }}
 {{- end }}

@@ -22,7 +22,8 @@ metadata:
   namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 spec:
-  replicas: 1
+  {{- /* During a restore the node has the volume, and no old backup may be deleted. */}}
+  replicas: {{ if include "assent.restoresBackup" . }}0{{ else }}1{{ end }}
   strategy: {type: Recreate}  # the volume is for one pod
   selector:
     matchLabels: {app: {{ $name }}}
@@ -35,20 +36,31 @@ spec:
       containers:
       - name: backup
         {{- include "assent.container" . | nindent 8 }}
-        args: [snapshot, schedule, /backup, --every, {{ quote .Values.backups.every }}]
+        args: [snapshot, schedule, /backup{{ if .Values.backups.encrypted }}/encrypted{{ end }}, --every, {{ quote .Values.backups.every }}]
         env:
         {{- include "assent.clientVariables" . | nindent 8 }}
         - {name: ASSENT_KEYS, value: /keys/backup.key}
         - {name: TMPDIR, value: /backup}  # there each backup is restored on trial
+        {{- if .Values.backups.encrypted }}
+        - {name: ASSENT_ENCRYPTION_KEY, value: /encryption/encryption.key}
+        {{- end }}
         resources:
           {{- toYaml .Values.backups.resources | nindent 10 }}
         volumeMounts:
         - {name: backup, mountPath: /backup}
         - {name: keys, mountPath: /keys, readOnly: true}
+        {{- if .Values.backups.encrypted }}
+        # A schedule refuses a directory with plain backups, and makes none itself. This mount makes one.
+        - {name: backup, mountPath: /backup/encrypted, subPath: encrypted}
+        - {name: encryption, mountPath: /encryption, readOnly: true}
+        {{- end }}
         {{- include "assent.extraVolumeMounts" . }}
       volumes:
       - name: backup
         persistentVolumeClaim: {claimName: {{ $name }}}
       {{- include "assent.backupKeyVolume" . | nindent 6 }}
+      {{- if .Values.backups.encrypted }}
+      {{- include "assent.encryptionVolume" . | nindent 6 }}
+      {{- end }}
       {{- include "assent.extraVolumes" . }}
 {{- end }}

@@ -21,7 +21,7 @@ spec:
         matchExpressions:
         - key: app
           operator: In
-          values: [{{ $name }}{{ range list "prepare" "finish" "web" "archive" "backup" }}, {{ $name }}-{{ . }}{{ end }}]
+          values: [{{ $name }}{{ range list "prepare" "users" "finish" "web" "archive" "backup" }}, {{ $name }}-{{ . }}{{ end }}]
     {{- .Values.networkPolicy.clients | default (list (dict "podSelector" dict)) | toYaml | nindent 4 }}
   {{- /* A rule with an empty `from` would let everyone in. */}}
   {{- with .Values.networkPolicy.metrics }}

@@ -9,7 +9,7 @@ metadata:
   namespace: {{ $.Release.Namespace | quote }}
   labels: {app: {{ $name }}}
 data:
-  founders: {{ range $number := until (int .Values.voters) }}{{ if $number }},{{ end }}{{ $name }}-{{ $number }}{{ end }}
+  founders: {{ range $number := until (int (include "assent.voters" .)) }}{{ if $number }},{{ end }}{{ $name }}-{{ $number }}{{ end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -33,7 +33,7 @@ metadata:
     assent/pod-digest: {{ include "assent.podDigest" . | quote }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ .Values.voters }}
+  replicas: {{ include "assent.voters" . }}
   podManagementPolicy: Parallel  # no node is ready before the others run
   minReadySeconds: 10
   selector:

@@ -30,6 +30,22 @@ metadata:
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
-  {{- $rules := .Files.Get "files/alerts.yml" | replace "job=\"assent\"" (printf "job=\"%s\"" $job) }}
-  {{- $rules | replace "job=~\"assent|" (printf "job=~\"%s|" $job) | fromYaml | toYaml | nindent 2 }}
+  {{- $own := printf `job="%s"` $job }}
+  {{- /* Targets that the operator adds have other jobs, and outside of Kubernetes no namespace. */}}
+  {{- $near := printf `namespace=~"%s|"` .Release.Namespace }}
+  {{- $withJobs := printf `job=~"%s|assent-jobs",%s` $job $near }}
+  {{- $selectors := dict "AssentMemberDown" $withJobs "AssentJobOverdue" $withJobs "AssentBackupTooOld" $near }}
+  {{- $rules := .Files.Get "files/alerts.yml" | fromYaml }}
+  {{- range $rules.groups }}
+  {{- range .rules }}
+  {{- $selector := get $selectors .alert | default $own }}
+  {{- /* The selector replaces each job that the rule names, and is added to each metric of Assent. */}}
+  {{- $expr := regexReplaceAll `job=~?"[^"]*"` .expr $selector }}
+  {{- $expr = regexReplaceAll `\b(assent_\w+)(\{([^}]*)\})?` $expr (printf "${1}{%s,${3}}" $selector) }}
+  {{- $_ := set . "expr" (replace ",}" "}" $expr) }}
+  {{- /* An AlertmanagerConfig routes only the alerts of its namespace. */}}
+  {{- $_ := set .labels "namespace" $.Release.Namespace }}
+  {{- end }}
+  {{- end }}
+  {{- toYaml $rules | nindent 2 }}
 {{- end }}

@@ -6,13 +6,12 @@ the pods before they run the last Job. Any step may fail, and the next run finis
 
 from __future__ import annotations
 
-import tempfile
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
 
+from kvstore.cli.admin.secret_key_files import client_keys_in
 from kvstore.errors import UserExists
 
 if TYPE_CHECKING:
@@ -52,13 +51,13 @@ class BackupSecret:
         self.make(may_be_empty=False)
         files = self._kubernetes.secret(self._name) or {}  # before the users: the other Job may run, too
         known = [key for user in client.users.list().users if user.name == USER for key in user.keys]
-        keys = _keys_in(files)
+        keys = client_keys_in(files.get(KEY_FILE, b""))
         if keys is None or (
             files.get(IS_NEW) != YES and all(key.public_key != keys.pair.public for key in known)
         ):
             files = self._new_key()
             self._kubernetes.put_secret(self._name, files)
-            keys = _keys_in(files)
+            keys = client_keys_in(files.get(KEY_FILE, b""))
             assert keys is not None, "a new key file is damaged"
         label = _LABEL + keys.pair.public[:4].hex()
         if all(key.public_key != keys.pair.public for key in known):
@@ -84,17 +83,3 @@ def _text_of(keys: ClientKeys) -> bytes:
     from kvstore.key_files import client_keys_lines
 
     return "\n".join([*client_keys_lines(keys), ""]).encode()
-
-
-def _keys_in(files: dict[str, bytes]) -> ClientKeys | None:
-    """Returns None if the key file is missing or damaged."""
-    from kvstore.key_files import KeyFileUnusable, read_client_keys
-
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder, KEY_FILE)
-        file.touch(0o600)
-        file.write_bytes(files.get(KEY_FILE, b""))
-        try:
-            return read_client_keys(file)
-        except KeyFileUnusable:
-            return None

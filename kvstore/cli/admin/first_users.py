@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import json
 import secrets
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
+from kvstore.cli.admin.secret_key_files import client_keys_in
 from kvstore.cli.admin.user import FIRST_LABEL
 from kvstore.errors import UserExists
 
@@ -23,6 +25,9 @@ if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
 
 NOTES: Final = "assent/first-users/"  # without a first slash, so that no path of a program has them
+LOCK: Final = "assent/first-users-lock"
+LOCK_WAIT_SECONDS: Final = 600
+FORMER: Final = "former."  # begins the name of a file in a secret that new credentials have replaced
 BEGUN: Final = b"begun"
 MADE: Final = b"made"
 _LISTS: Final = {"read": "read", "write": "write", "readPrefix": "read_prefix", "writePrefix": "write_prefix"}
@@ -66,6 +71,15 @@ def make_first_users(
     client: Client, root: ClientKeys, kubernetes: Kubernetes, prefix: str, users: list[FirstUser]
 ) -> None:
     """The secret of a user is named `prefix` and its name. Prints what it does for each."""
+    is_done = all((note := client.get(NOTES + user.name)) and note.value == MADE for user in users)
+    # Two Jobs may be here at once, and a secret must get the key that the cluster got.
+    with nullcontext() if is_done else client.lock(LOCK, ttl_seconds=30, wait_seconds=LOCK_WAIT_SECONDS):
+        _make_missing(client, root, kubernetes, prefix, users)
+
+
+def _make_missing(
+    client: Client, root: ClientKeys, kubernetes: Kubernetes, prefix: str, users: list[FirstUser]
+) -> None:
     listed = client.users.list()
     present = {user.name for user in listed.users}
     notes = {user.name: note.value for user in users if (note := client.get(NOTES + user.name))}
@@ -81,6 +95,7 @@ def make_first_users(
             client.put(NOTES + user.name, MADE)
             click.echo(f"The user {user.name} is made.")
         elif user.name in present:
+            _bring_back(client, kubernetes, secret, user.name)
             click.echo(f"The user {user.name} exists, and stays as it is. `assent user` changes it.")
         else:
             click.echo(
@@ -112,7 +127,37 @@ def _make(client: Client, root: ClientKeys, kubernetes: Kubernetes, secret: str,
         client.users.add_key(user.name, FIRST_LABEL, keys.pair.public)
         files[f"{user.name}.key"] = "\n".join([*client_keys_lines(keys), ""]).encode()
     if files:  # last, so that a pod that waits for the secret can use it at once
-        kubernetes.put_secret(secret, files)
+        _replace_files(kubernetes, secret, files)
+
+
+def _replace_files(kubernetes: Kubernetes, secret: str, files: dict[str, bytes]) -> None:
+    """Keeps what it replaces: this cluster may be empty only until somebody restores a backup."""
+    old = kubernetes.secret(secret) or {}
+    former = {FORMER + name: old[name] for name in files if old.get(name, files[name]) != files[name]}
+    kubernetes.put_secret(secret, files | former)
+
+
+def _bring_back(client: Client, kubernetes: Kubernetes, secret: str, name: str) -> None:
+    """Returns to the former credentials if the cluster accepts only those, as after a restore."""
+    from kvstore.process.passwords import is_right
+
+    files = kubernetes.secret(secret) or {}
+    former = {file: files[FORMER + file] for file in files if FORMER + file in files}
+    if not former:
+        return
+    user = client.users.show(name)
+
+    def works(file: str, content: bytes) -> bool:
+        if file == "password":
+            return is_right(content.decode(errors="surrogateescape"), user.password)
+        keys = client_keys_in(content)
+        return keys is not None and any(key.public_key == keys.pair.public for key in user.keys)
+
+    if back := {
+        file: old for file, old in former.items() if works(file, old) and not works(file, files[file])
+    }:
+        _replace_files(kubernetes, secret, back)
+        click.echo(f"The secret {secret} has its former credentials again.")
 
 
 def _password_in(kubernetes: Kubernetes, secret: str) -> str:

@@ -22,6 +22,7 @@ from kvstore.cli.admin.backup_secret import BackupSecret
 from kvstore.cli.admin.first_users import FirstUser, make_first_users, parse_users
 from kvstore.cli.admin.keys import CLUSTER_FILE, ROOT_FILE
 from kvstore.cli.admin.kubernetes_api import Kubernetes, KubernetesUnavailable
+from kvstore.cli.admin.secret_key_files import renew_endpoints
 from kvstore.cli.options import ClusterClients, Invocation
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.errors import AssentError, ChangeRefused, ChangeUnfinished, UpgradeNeeded
@@ -129,7 +130,14 @@ def _users(_: click.Context, __: click.Parameter, text: str) -> list[FirstUser]:
 
 
 @kubernetes.command("finish")
-@click.option("--users", default="{}", callback=_users, metavar="JSON", help="The chart's value `users`.")
+@click.option(
+    "--users",
+    envvar="FIRST_USERS",
+    default="{}",
+    callback=_users,
+    metavar="JSON",
+    help="The chart's value `users`.",
+)
 @_shared_options(wait_seconds=900)
 def finish(
     invocation: Invocation,
@@ -143,7 +151,8 @@ def finish(
     """Finish a change of the pods.
 
     Waits until the cluster serves, and tells it the number of voters. Makes the first users that were never
-    made, and stores the key file of each in the secret NAME-user-USER. Lets the key for backups read.
+    made, and stores the key file of each in the secret NAME-user-USER. Lets the key for backups read, and
+    renews the endpoints in the key files.
     """
     api, patiently = Kubernetes(), partial(_patiently, wait_seconds)
     root = patiently(partial(_root_in, api, secret, invocation.endpoints, missing=NotYet))
@@ -154,6 +163,8 @@ def finish(
             patiently(partial(make_first_users, client, root, api, f"{name}-user-", users))
         if backup_secret:  # last, because the first users know a new cluster by its lack of users
             patiently(partial(BackupSecret(api, backup_secret, root).admit, client))
+    for each in (secret, *(f"{name}-user-{user.name}" for user in users)):
+        patiently(partial(renew_endpoints, api, each, name, root.endpoints))
 
 
 def _patiently(wait_seconds: float, step: Callable[[], Result]) -> Result:

@@ -11,7 +11,13 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from tests.campaigns.chart import kubernetes_stories, placing_stories, platform_stories, upgrade_stories
+from tests.campaigns.chart import (
+    kubernetes_stories,
+    placing_stories,
+    platform_stories,
+    restore_stories,
+    upgrade_stories,
+)
 from tests.campaigns.chart.control_plane import ZONES, ControlPlane
 from tests.campaigns.chart.engine import UNSHARE, Engine
 from tests.campaigns.chart.installation import Installation
@@ -28,8 +34,10 @@ STORIES = {
     "small": kubernetes_stories.small,
     "moment": kubernetes_stories.moment,
     "upgrade": upgrade_stories.FromTheLastRelease,
-    "old-to-helm": upgrade_stories.old_to_helm,
-    "old-to-plain": upgrade_stories.old_to_plain,
+    "growth": upgrade_stories.growth,
+    "dependency": kubernetes_stories.dependency,
+    "backups": restore_stories.Backups,
+    "copy": restore_stories.copy,
     "plain": kubernetes_stories.plain,
 }
 

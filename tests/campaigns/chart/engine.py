@@ -66,8 +66,7 @@ class Image:
         """Without a commit, it has the files as they are now."""
         source = directory / "source"
         source.mkdir(parents=True)
-        # Until 0.4, the package assentd was a module.
-        parts = [*(f"{name}*" if commit else name for name in PACKAGES), DOCKERFILE]
+        parts = [*PACKAGES, DOCKERFILE]
         packing = ["git", "archive", commit, *parts] if commit else ["tar", "c", *parts]
         packed = subprocess.run(packing, cwd=ROOT, check=True, capture_output=True).stdout
         subprocess.run(["tar", "x"], cwd=source, input=packed, check=True)

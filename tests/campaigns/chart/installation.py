@@ -12,7 +12,6 @@ from tests.docs.markdown import ROOT, blocks
 
 PAGE = ROOT / "docs/containers.md"
 REFERENCE = ROOT / "docs/reference/chart.md"
-UPGRADE_PAGE = ROOT / "docs/upgrade.md"
 UPGRADE = "helm upgrade assent deploy/helm --reuse-values"
 
 
@@ -21,8 +20,17 @@ def example(page, words):
     return next(block.text for block in blocks(page) if words in block.text)
 
 
-def writer_pod():
-    return yaml.safe_load(example(PAGE, "assent-user-shop"))
+def writer_pod(image="assent"):
+    """The pod of the page, with a program that writes."""
+    spec = yaml.safe_load(example(PAGE, "assent-user-shop"))
+    spec["securityContext"] |= {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
+    spec["terminationGracePeriodSeconds"] = 1  # as process 1, the program ignores SIGTERM
+    spec["containers"][0] |= {
+        "image": image,
+        "command": ["python", "-c", Path(__file__).with_name("writer.py").read_text()],
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+    }
+    return json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "writer"}, "spec": spec})
 
 
 class Installation:
@@ -37,7 +45,10 @@ class Installation:
     def remove(self):
         self.run(f"kubectl delete namespace {self.namespace} --wait=false")
         pods = self.machines.pods
-        wait_long_for("the end of its pods", lambda: all(pod.is_gone for pod in list(pods.values())))
+        wait_long_for(
+            "the end of its pods",
+            lambda: all(pod.is_gone for pod in list(pods.values()) if pod.namespace == self.namespace),
+        )
 
     def pod(self, name):
         return self.machines.pod(self.namespace, name)
@@ -111,16 +122,11 @@ class Installation:
 
     # -- the program that writes
 
-    def start_writer(self, spec, image="assent"):
-        """`spec` describes a pod with a key file."""
-        spec["securityContext"] |= {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
-        spec["containers"][0] |= {
-            "image": image,
-            "command": ["python", "-c", Path(__file__).with_name("writer.py").read_text()],
-            "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
-        }
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "writer"}, "spec": spec}
-        self.run("kubectl create --filename -", json.dumps(pod))
+    def start_writer(self, image="assent"):
+        if earlier := self.pod("writer"):
+            earlier.log.unlink()
+        self._checked = 0
+        self.run("kubectl create --filename -", writer_pod(image))
         wait_long_for("the first write", self.writes)
 
     def _lines(self):

@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import re
+import shutil
 import subprocess
 import time
 from contextlib import ExitStack, closing
@@ -14,7 +15,7 @@ from tests.campaigns.chart import manifests
 from tests.campaigns.chart.bucket import ARCHIVE, MOMENT, bucket, export_moment
 from tests.campaigns.chart.control_plane import ZONES
 from tests.campaigns.chart.engine import wait_long_for
-from tests.campaigns.chart.installation import PAGE, UPGRADE, example, writer_pod
+from tests.campaigns.chart.installation import PAGE, REFERENCE, UPGRADE, example, writer_pod
 from tests.docs.excerpts import type_and_compare
 
 PATIENT = "--dial-timeout 60s --command-timeout 60s"  # a first login takes long on a busy machine
@@ -37,6 +38,9 @@ WRONG_VALUES = {
     "web.proxyNetworks={10.244.0.5/16}": "its first address",
     "backups.every=1.5h": "every",
     "archive.address=/archive": "address",
+    "restoreFrom=backup": "restoreFrom",
+    "restoreFrom=/backup": "one backup",
+    "backups.encrypted=true": "archive.encryptionSecret",
     "podLabels.app=mine": "the label app",
     "jobs.podLabels.app=mine": "the label app",
     "fullnameOverride=Blue": "fullnameOverride",
@@ -89,9 +93,18 @@ def values(own):
         text = own.run("helm template assent deploy/helm --set prometheus.monitor=true,prometheus.rules=true")
         made = {each["kind"]: each["spec"] for each in yaml.safe_load_all(text) if "spec" in each}
         job = made["PodMonitor"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
-        rules = re.sub(r'(job=~?")assent', rf"\1{job}", manifests.RULES.read_text())
-        assert job == "values/assent" and made["PrometheusRule"] == yaml.safe_load(rules)
-        return f"{len(made['PrometheusRule']['groups'][0]['rules'])} rules"
+        [group], [plain] = (
+            made["PrometheusRule"]["groups"],
+            yaml.safe_load(manifests.RULES.read_text())["groups"],
+        )
+        assert job == "values/assent"
+        for rule, source in zip(group["rules"], plain["rules"], strict=True):
+            assert rule["labels"] == source["labels"] | {"namespace": "values"}
+            for selector in re.findall(r"\b(?:up\b|assent_\w+|process_\w+)(\{.*?\})?", rule["expr"]):
+                assert f'job="{job}"' in selector or 'namespace=~"values|"' in selector, rule
+            bare = {re.sub(r'(job|namespace)=~?".*?",?|[{}]', "", each["expr"]) for each in (rule, source)}
+            assert len(bare) == 1, bare
+        return f"{len(group['rules'])} rules name and select their release"
 
     def a_missing_secret_is_not_made_up():
         told = own.refusal("helm install assent deploy/helm --set existingSecret=mistyped")
@@ -112,7 +125,6 @@ def first(own):
         own.assent("put /greeting hello")
         assert own.assent("get /greeting") == "hello\n"
         own.await_voters(3)
-        type_and_compare(PAGE, "voters=1", own.refusal)
         assert not own.get("roles")["items"], "the Jobs keep their rights"
         return "hello"
 
@@ -184,7 +196,7 @@ class Life:
         given["archive"]["address"] = ARCHIVE
         given["users"]["gone"] = {"read": ["/$(NAMESPACE)"]}
         own.run("helm install assent deploy/helm --values -", json.dumps(given))
-        own.start_writer(writer_pod())
+        own.start_writer()
         own.await_voters(3)
         assert "/$(NAMESPACE)" in own.assent("user show gone")
         machines = [own.get(f"pod assent-{number}")["spec"]["nodeName"] for number in range(3)]
@@ -302,7 +314,7 @@ def small(own):
             "helm install assent deploy/helm --set existingSecret=own,storage.persistent=false,voters=1 "
             "--set users.shop.write={/shop},etcd.enabled=true,etcd.insecure=true,etcd.rootPasswordSecret=word"
         )
-        own.start_writer(writer_pod())
+        own.start_writer()
         own.await_voters(1)
         with own.machines.port_forward(own.pod("assent-0"), 2379):
             own.engine.on_own_machine(f"etcdctl --user root:sesame {PATIENT} put /a b")
@@ -329,10 +341,50 @@ def small(own):
         own.await_voters(1)
         return own.check_writes()
 
+    def and_back_to_3():
+        own.run(f"{UPGRADE} --set voters=3 --force-conflicts")
+        own.await_voters(3)
+        return own.check_writes()
+
     yield own_keys_and_no_volumes
     yield from_1_to_5_voters_and_a_rollback_to_3
     yield each_node_loses_its_data_in_an_upgrade
     yield from_3_voters_to_1_by_hand
+    yield and_back_to_3
+
+
+def dependency(own):
+    chart = own.engine.user_folder / "shop"
+    command = f"helm upgrade --install shop {chart} --wait"
+
+    def an_application_gets_its_user_while_helm_waits():
+        shutil.copytree(manifests.CHART, chart / "charts/assent")
+        about = {"apiVersion": "v2", "name": "shop", "version": "1.0.0"}
+        (chart / "Chart.yaml").write_text(json.dumps(about))
+        (chart / "values.yaml").write_text(example(REFERENCE, "fullnameOverride"))
+        (chart / "templates").mkdir()
+        (chart / "templates/writer.yaml").write_text(writer_pod())
+        own.run(command)
+        return own.check_writes()
+
+    def so_does_a_pod_that_an_upgrade_adds():
+        pod = writer_pod().replace("shop", "till").replace('"writer"', '"till"')
+        (chart / "templates/till.yaml").write_text(pod)
+        own.run(f"{command} --wait-for-jobs --set assent.users.till.write={{/till}}")
+        own.type("kubectl exec till -- assent put /till/a b")
+        return own.check_writes()
+
+    def the_next_upgrade_removes_the_job_and_its_rights():
+        before = own.get("secrets assent-user-shop assent-user-till")
+        own.run(f"{command} --reuse-values")
+        assert "assent-users" not in own.run("kubectl get jobs,roles,serviceaccounts")
+        own.run("helm rollback shop --wait")
+        assert own.get("secrets assent-user-shop assent-user-till") == before
+        return "and a rollback changes no secret"
+
+    yield an_application_gets_its_user_while_helm_waits
+    yield so_does_a_pod_that_an_upgrade_adds
+    yield the_next_upgrade_removes_the_job_and_its_rights
 
 
 def moment(own):

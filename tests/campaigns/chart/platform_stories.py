@@ -1,6 +1,7 @@
 """The values for OpenShift, meshes and networks. The API server checks the objects, and nothing runs."""
 
 import json
+import re
 from functools import partial, update_wrapper
 
 import yaml
@@ -11,6 +12,7 @@ ALL_PODS = {
     "web": {"enabled": True, "host": "example.com", "proxyNetworks": ["fd00::/64"]},
     "archive": {"address": "s3://backups/assent"},
     "backups": {"enabled": True},
+    "users": {"shop": {}},
 }
 
 
@@ -23,11 +25,11 @@ def rendered(own, given):
 
 def pods_of(own, given):
     specs = {
-        name: each["spec"]
+        re.sub(r"(?<=-users)-.*", "", name): each["spec"]
         for (_, name), each in rendered(own, given).items()
         if "template" in each.get("spec", ())
     }
-    assert len(specs) == 6, list(specs)
+    assert len(specs) == 7, list(specs)
     return {name: spec["template"] for name, spec in specs.items()}
 
 
@@ -44,7 +46,7 @@ def openshift_may_choose_the_ids(own):
 def only_the_jobs_stay_out_of_a_mesh(own):
     given = yaml.safe_load(example(REFERENCE, "sidecar.istio.io")) | {"podAnnotations": {"a": "b"}}
     for name, pod in pods_of(own, given).items():
-        is_job, about = name in ("assent-prepare", "assent-finish"), pod["metadata"]
+        is_job, about = name in ("assent-prepare", "assent-users", "assent-finish"), pod["metadata"]
         assert about["labels"] == {"app": name, "sidecar.istio.io/inject": str(not is_job).lower()}
         assert about["annotations"] == {"a": "b"} | (given["jobs"]["podAnnotations"] if is_job else {})
     return "by labels and annotations"

@@ -155,7 +155,7 @@ class Pod:
         folders = {each["name"]: self._folder(each, files[each["name"]]) for each in self._spec["volumes"]}
         mounts = [
             (
-                str(folders[each["name"]]),
+                str(_sub_path(folders[each["name"]], each.get("subPath", ""))),
                 each["mountPath"],
                 not each.get("readOnly") and files[each["name"]] is None,
             )
@@ -252,6 +252,13 @@ class Pod:
             if "secret" in volume:
                 folder = self._engine.directory / "volumes" / f"{self.uid}.{volume['name']}"
                 self._write(folder, volume, self._files(volume))
+
+
+def _sub_path(folder, name):
+    """A kubelet makes a missing directory, with the mode of its volume."""
+    (folder / name).mkdir(exist_ok=True)
+    shutil.copymode(folder, folder / name)
+    return folder / name
 
 
 def _now():

@@ -5,11 +5,8 @@ import subprocess
 
 from tests.campaigns.chart.bucket import ARCHIVE, MOMENT, bucket, export_moment
 from tests.campaigns.chart.engine import Image, wait_long_for
-from tests.campaigns.chart.installation import PAGE, REFERENCE, UPGRADE, UPGRADE_PAGE, example, writer_pod
+from tests.campaigns.chart.installation import REFERENCE, UPGRADE, example
 from tests.project.tree import LAST_RELEASE, ROOT
-
-RELEASE_0_3 = "93b8ddf7"
-RELEASE_0_4 = "4855bba3"
 
 
 class FromTheLastRelease:
@@ -26,20 +23,16 @@ class FromTheLastRelease:
             yield self.and_after_a_restore_from_before_their_user
 
     def an_upgrade_reuses_the_values(self):
-        own, old = self.own, self.own.engine.directory / "images/last"
-        _build_once(own.engine, "last", LAST_RELEASE)
-        subprocess.run(
-            f"git archive {LAST_RELEASE} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
-        )
+        own, old = self.own, last_chart(self.own.engine)
         own.engine.on_own_machine(f"mkdir {self._keys} && cd {self._keys} && assent keys new")
         own.run(f"kubectl create secret generic own --from-file={self._keys}")
         own.run(
-            f"helm install assent {old}/deploy/helm --set image=assent:last,existingSecret=own "
+            f"helm install assent {old} --set image=assent:last,existingSecret=own "
             f"--set archive.address={ARCHIVE},archive.secret=bucket,backups.enabled=true,backups.every=20s "
             "--set web.enabled=true,web.host=example.com,web.proxyNetworks={10.244.0.0/16} "
             "--set users.shop.write={/shop},spread.machines=required"
         )
-        own.start_writer(writer_pod(), "assent:last")
+        own.start_writer("assent:last")
         own.await_voters(3)
         export_moment(own, own.assent("put /state old").split()[1])
         own.run(f"{UPGRADE} --set image=assent --wait")
@@ -107,52 +100,60 @@ class FromTheLastRelease:
         return self._await_backups()
 
 
-def _build_once(engine, version, commit):
-    if f"assent:{version}" not in engine.images:
-        engine.images[f"assent:{version}"] = Image(engine.directory / "images" / version, commit)
+def last_chart(engine):
+    """Returns the folder of the last release's chart. Its image is assent:last."""
+    old = engine.directory / "images/last"
+    if "assent:last" not in engine.images:
+        engine.images["assent:last"] = Image(old, LAST_RELEASE)
+        subprocess.run(
+            f"git archive {LAST_RELEASE} deploy/helm | tar x -C {old}", shell=True, cwd=ROOT, check=True
+        )
+    return old / "deploy/helm"
 
 
-def _from_0_3(own, commands):
-    """The manifest of 0.3 gets the image of each release since, while a client of 0.3 writes."""
-    engine = own.engine
-    _build_once(engine, "0.3", RELEASE_0_3)
-    _build_once(engine, "0.4", RELEASE_0_4)
-    _build_once(engine, "last", LAST_RELEASE)
-    endpoints = ",".join(f"tcp://assent-{number}.assent.{own.namespace}.svc:7001" for number in range(3))
-    engine.on_own_machine(
-        f"mkdir {own.namespace} && cd {own.namespace} && assent keys new --endpoints {endpoints}"
-    )
-    own.run(f"kubectl create secret generic assent-keys --from-file={engine.user_folder / own.namespace}")
-    old = subprocess.check_output(
-        ["git", "show", f"{RELEASE_0_3}:deploy/kubernetes/assent.yaml"], cwd=ROOT, text=True
-    )
-    own.run("kubectl apply --filename -", old.replace("image: assent", "image: assent:0.4"))
-    own.run("kubectl rollout status statefulset assent")
-    spec = writer_pod()
-    spec["containers"][0]["env"][0]["value"] = "/keys/root.key"
-    spec["volumes"][0]["secret"]["secretName"] = "assent-keys"
-    own.start_writer(spec, "assent:0.3")
-    own.run("kubectl set image statefulset assent *=assent:last")
-    own.await_voters(3)
-    own.type(commands)
-    own.await_job("assent-finish")
-    own.await_voters(3)
-    assert all("ASSENT_CLUSTER" not in own.pod(f"assent-{each}").container.variables for each in range(3))
-    own.await_doctor()
-    own.run("kubectl delete pvc data-assent-1 --wait=false")
-    own.replace_pods(["assent-1"], 3)
-    return f"then a volume is deleted; {own.check_writes()}"
+def growth(own):
+    """Each cluster begins with one pod, which is then down while new clients start."""
 
+    def read_without_the_first_pod():
+        images = dict(own.engine.images)
+        own.engine.images.clear()  # so the next assent-0 cannot start
+        own.run("kubectl delete pod assent-0")
+        own.type("kubectl exec writer -- assent --timeout 30 put /shop/new client")
+        assert "leader" in own.type("kubectl exec assent-1 -- assent status")
+        own.engine.images.update(images)
+        own.await_voters(3)
+        return own.check_writes()
 
-def old_to_helm(own):
-    def helm_takes_the_manifest_of_0_3_over():
-        return _from_0_3(own, example(UPGRADE_PAGE, "--take-ownership"))
+    def the_first_key_files_lead_to_later_pods():
+        own.run("helm install assent deploy/helm --set voters=1,users.shop.write={/shop}")
+        own.start_writer()  # its mount is never renewed
+        assert len(own.assent("status").splitlines()) == 2
+        own.run(f"{UPGRADE} --set voters=3")
+        own.await_voters(3)
+        assert "rollout restart" in own.run("helm get notes assent")
+        told = read_without_the_first_pod()
+        own.await_doctor()  # the restart has ended founders_few
+        return told
 
-    yield helm_takes_the_manifest_of_0_3_over
+    def the_chart_works_with_the_last_image():
+        own.run("kubectl delete pod writer")
+        own.run("helm uninstall assent --wait")
+        own.run("kubectl delete pvc,secrets --all")
+        given = "--set image=assent:last,voters=1,users.shop.write={/shop}"
+        own.run(f"helm install assent {last_chart(own.engine)} {given}")
+        own.start_writer("assent:last")
+        uid = own.pod("assent-0").uid
+        own.run(f"{UPGRADE} --set users.later.operate=true")
+        assert own.get("secret assent-user-later") and own.pod("assent-0").uid == uid
+        return "and restarts no node"
 
+    def the_key_files_of_the_last_release_are_renewed():
+        own.run(f"{UPGRADE} --set image=assent,voters=3")
+        own.await_voters(3)
+        for name in ("writer", "assent-1"):
+            own.pod(name).renew_secrets()
+        return read_without_the_first_pod()
 
-def old_to_plain(own):
-    def the_plain_manifest_replaces_that_of_0_3():
-        return _from_0_3(own, example(PAGE, "kubectl apply --filename"))
-
-    yield the_plain_manifest_replaces_that_of_0_3
+    yield the_first_key_files_lead_to_later_pods
+    yield the_chart_works_with_the_last_image
+    yield the_key_files_of_the_last_release_are_renewed
