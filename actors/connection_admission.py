@@ -37,6 +37,11 @@ _ZAP_VERSION = b"1.0"
 _WELCOME = b"200"
 _FAILED = zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
 _FAILED |= zmq.EVENT_HANDSHAKE_FAILED_AUTH
+# A client with such a mistake gets no error from ZeroMQ, only silence.
+_KEY_REMEDIES: dict[int, str] = {
+    zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH: "give keys to both the client and the node, or to neither",
+    zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC: "check the client's cluster key, unless it is being rotated",
+}
 _REFUSED = b"400"  # for good: libzmq gives up the socket of this client
 # How many reports and questions one turn handles. The rest waits for the next turn.
 _MAX_IN_TURN = 256
@@ -284,6 +289,12 @@ class ConnectionLimit:
             event, number = _EVENT.unpack(port.monitor.recv_multipart(zmq.DONTWAIT)[0])
             self._look_for_old_protocol(port, event, number, counters)
             if event & _FAILED:
+                if (
+                    event == zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
+                    and number in _KEY_REMEDIES
+                    and port.name != PEER_PORT
+                ):
+                    counters.report("handshake_failed", f"port={port.name} remedy={_KEY_REMEDIES[number]!r}")
                 continue
             if port.backlog is not None:
                 self._follow_backlog(port, port.backlog, event, number, counters)

@@ -44,7 +44,9 @@ _FIELDS: Final = {
 
 # A loop's counters that are not losses: refused keys and subscriptions, and what was slow.
 _DENIED: Final = ("key_refused", "subscription_refused")
-_NO_LOSSES: Final = frozenset({*_DENIED, "publisher_jammed", "slow_turn", "turn_max_microseconds"})
+_NO_LOSSES: Final = frozenset(
+    {*_DENIED, "handshake_failed", "publisher_jammed", "slow_turn", "turn_max_microseconds"}
+)
 
 
 class RequestMeter:

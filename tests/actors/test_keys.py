@@ -83,6 +83,7 @@ def test_only_known_keys_get_in(world, service, plane):
         stranger.disable_monitor()
         monitor.close(0)
         stranger.close(0)
+    pump([service.system], lambda: service.counters["handshake_failed"])
     known = world.connect(kind, endpoint, world.new_user(7))
     known.subscribe(b"mine") if plane == "watch" else known.send(b"mine")
     pump([service.system], service.actor.frames)

@@ -13,6 +13,7 @@ import zmq
 from actors.address import Address
 from actors.frame_header import Header, encode_prefix
 from kvstore import protocol
+from kvstore.gateway.json.operations import OPERATIONS
 
 GIANT_BYTES = 100 << 20
 GIANTS = 4  # each is copied by this process: a few are enough
@@ -20,6 +21,11 @@ SUBSCRIPTIONS = 200
 # To XPUB the first byte 0 or 1 is a subscription, and the sender itself keeps those: this one only travels.
 GIANT_BYTE = b"\x02"
 HANG_UP_SECONDS = 10.0
+JSON_ODDITIES = [
+    "null", "true", "-1", "0", "-0.0", "1.5", "1e300", "1e999", "NaN", "9007199254740992", "[]", "{}",
+    '"9223372036854775807"', '"9223372036854775808"', '"\\udc00"', '"\\u0000"', '"٣"', '{"base64":1}',
+    '{"base64":"é"}', '{"base64":"/w=="}', '{"base64":{}}', '"' + "k" * 5000 + '"',
+]  # fmt: skip
 
 
 def pack(item: object) -> bytes:
@@ -70,8 +76,26 @@ def poison_body(rng: random.Random) -> bytes:
     return b"\x01" + pack([rng.choice([1, 2, 3]), 7, 1000, [body]])
 
 
+def odd_json(rng: random.Random) -> bytes:
+    """A request with the right fields, some of which are odd, missing or repeated."""
+    op = rng.choice(list(OPERATIONS))
+    _, required, optional = OPERATIONS[op]
+    names = required + rng.choices([*optional, *optional, "id", "op", "key", "\\ud800"], k=rng.randrange(3))
+    values = (rng.choice(JSON_ODDITIES) if rng.random() < 0.4 else '"7"' for _ in names)
+    fields = "".join(f',"{name}":{value}' for name, value in zip(names, values) if rng.random() < 0.95)
+    return f'{{"op":"{op}"{fields}}}'.encode()
+
+
+def broken_json(rng: random.Random) -> bytes:
+    whole = odd_json(rng)
+    at = rng.randrange(1, len(whole))
+    part = rng.choice([b"", b"[", b"[],", b'{"a":', b'"', b"\\", b"9", b" ", b'"",', rng.randbytes(2)])
+    return whole[:at] + part * rng.choice([1, 1, 90, 450, 100_000]) + whole[at + rng.choice([0, 1, 999]) :]
+
+
 PAYLOADS: list[Callable[[random.Random], bytes]] = [
     random_bytes, truncated, deep, bomb, false_lengths, wrong_version, unknown_tag, wrong_types, poison_body,
+    odd_json, broken_json,
 ]  # fmt: skip
 
 

@@ -22,6 +22,7 @@ from tests.harness.balancer import Balancer
 from tests.lab.etcd_client import EtcdFace
 from tests.lab.faces import AsyncFace, BlockingFace, Face
 from tests.lab.files import read_whole, write_whole
+from tests.lab.json_client import JsonFace, JsonWriter
 from tests.lab.processes import LIFE
 from tests.lab.records import Notebook
 from tests.lab.sentinel import Sentinel
@@ -127,11 +128,16 @@ class ClientProcess:
         notebook = Notebook(path)
         room = Room(notebook, orders.base.encode(), orders.first_revision, plan.pause_seconds)
         workers, followers = self._workers(room)
+        plain = JsonFace(plan.nodes or plan.endpoints[0], Random(self._random.random()))
+        workers += [
+            JsonWriter(plain, room, f"{self._name}.j.{n}", Random(self._random.random())) for n in range(3)
+        ]
         writers = [*workers, *(Sentinel(host, proxy, room) for host, proxy in plan.proxies.items())]
         tasks = [asyncio.create_task(self._watched(worker, notebook)) for worker in (*writers, *followers)]
         await self._until(lambda now: now.phase != WRITE)
         room.is_writing = False
         await asyncio.gather(*tasks[: len(writers)])
+        plain.close()
         self._answer(WRITTEN)
         await self._until(lambda now: now.phase == LISTEN)
         room.last_revision = self._orders.last_revision

@@ -29,7 +29,7 @@ def _confined(client: Any, instead: Instead) -> Any:
 class Face(ABC):
     """One client. Owned by its process, and used by several workers at once."""
 
-    is_etcd = False
+    is_etcd = is_json = False
 
     @abstractmethod
     async def ask(self, call: Callable[[Any], Any]) -> Any:

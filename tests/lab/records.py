@@ -31,6 +31,7 @@ class Call:
     seen: Seen
     is_local: bool = False  # it asked for what one node has
     is_etcd: bool = False  # it went to a proxy
+    is_json: bool = field(default=False, kw_only=True)
     error: str = ""
     applied: str = ""  # of one that failed: NO or MAYBE
     message: str = ""
@@ -143,7 +144,10 @@ class _Reader:
 
     def _on_call(self, number: int, fields: dict[str, Any]) -> None:
         is_local, is_etcd = fields.pop("is_local", False), fields.pop("is_etcd", False)
-        self._calls[number] = call = Call(Seen(self._client, **_decoded(fields)), is_local, is_etcd)
+        is_json = fields.pop("is_json", False)
+        self._calls[number] = call = Call(
+            Seen(self._client, **_decoded(fields)), is_local, is_etcd, is_json=is_json
+        )
         self._found.calls.append(call)
 
     def _on_answer(self, number: int, fields: dict[str, Any]) -> None:
@@ -228,6 +232,8 @@ def outcomes(calls: Iterable[Call]) -> Counter[str]:
         counts[call.seen.kind] += 1
         counts["all"] += 1
         counts["etcd"] += call.is_etcd and call.seen.is_done
+        counts["json"] += call.is_json and call.seen.is_done
+        counts["json refused"] += call.is_json and not call.seen.is_done and call.applied == NO
         counts["no leader"] += call.is_etcd and call.error == "NoLeader"
         if not call.seen.is_done:
             counts["refused" if call.applied == NO else "unknown"] += 1

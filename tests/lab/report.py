@@ -90,6 +90,7 @@ class Report:
         yield from wrap(kinds, WIDTH, initial_indent="  ", subsequent_indent="  ")
         yield f"  {counts['refused']} refused, {counts['unknown']} with an unknown outcome"
         yield f"  proxies answered {counts['etcd']}, and said “no leader” {counts['no leader']} times"
+        yield f"  in JSON, {counts['json']} succeeded, and {counts['json refused']} were refused or not sent"
         if counts["undecided"]:
             yield f"  {counts['undecided']} histories of one key were too tangled to check them by values"
         for cause, times in self.ends.items():
@@ -111,7 +112,8 @@ class Report:
 
 # Counts that are no operations.
 NO_KINDS: Final = frozenset(
-    {"all", "refused", "unknown", "event", "follower", "undecided", "revision"} | {"etcd", "no leader"}
+    {"all", "refused", "unknown", "event", "follower", "undecided", "revision"}
+    | {"etcd", "no leader", "json", "json refused"}
 )
 
 

@@ -34,6 +34,7 @@ def test_clients_see_no_wrong_answer_while_everything_breaks(tmp_path: Path, see
         and report.operations["put"]
         and report.operations["event"]
         and report.operations["etcd"]
+        and report.operations["json"]
     )
 
 

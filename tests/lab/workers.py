@@ -80,9 +80,8 @@ class Worker(ABC):
     ) -> Any:
         """Asks, and writes down what comes of it. Returns None after an error."""
         notebook = self._room.notebook
-        number = notebook.begin(
-            "call", kind=kind, key=key, called=time.monotonic(), is_etcd=self._face.is_etcd, **fields
-        )
+        fields |= {"is_etcd": self._face.is_etcd, "is_json": self._face.is_json}
+        number = notebook.begin("call", kind=kind, key=key, called=time.monotonic(), **fields)
         try:
             result = await self._face.ask(call)
         except AssentError as error:
@@ -105,8 +104,8 @@ class Writer(Worker):
         super().__init__(face, room, name, random)
         self._known: dict[bytes, KeyValue | None] = {}  # what was last found there
 
-    async def _step(self) -> None:
-        ways = {
+    def _ways(self) -> dict[Callable[..., Any], int]:
+        return {
             self._put: 28,
             self._get: 16,
             self._read_with_revision: 8,
@@ -118,6 +117,9 @@ class Writer(Worker):
             self._read_local: 4,
             self._tally: 10,
         }
+
+    async def _step(self) -> None:
+        ways = self._ways()
         [way] = self._random.choices(list(ways), list(ways.values()))
         group = b"%s/k/%s/" % (self._room.base, self._random.choice(GROUPS))
         await way(group, b"%s%d" % (group, self._random.randrange(KEYS_PER_GROUP)))
