@@ -23,7 +23,7 @@ from tests.campaigns.mutation.nearest import NEAREST
 from tests.mutants.registry import ROOT
 from tests.mutants.run import PASSED, copy_tree, judge, run_module
 
-HANG_SECONDS = 120.0  # for a group of tests, which needs a few seconds
+HANG_SECONDS = 600.0  # for a group of tests, which needs a minute at most
 
 
 class Mutant(NamedTuple):
@@ -99,21 +99,23 @@ def _arguments() -> argparse.Namespace:
         metavar="COUNT:SEED",
         help="earlier draws from the same source, in their order",
     )
+    parser.add_argument("--files", nargs="+", default=[""], help="draw only from these files and folders")
     parser.add_argument("--only", nargs="*", type=int, help="try only the mutants with these numbers")
     return parser.parse_args()
 
 
 def main() -> int:
     arguments = _arguments()
+    files = [file for file in NEAREST if file.startswith(tuple(arguments.files))]
     with tempfile.TemporaryDirectory(prefix="assent-mutation-") as folder:
         tree = Path(folder)
         copy_tree(ROOT, tree)
-        for tests in sorted({tests for groups in NEAREST.values() for tests in groups}):
+        for tests in sorted({tests for file in files for tests in NEAREST[file]}):
             code, output = run_tests(tree, tests)
             if code != PASSED:
                 print(f"{output}\nThese tests do not pass on the tree as it is: {tests}")
                 return 1
-        mutants = [mutant for file in NEAREST for mutant in mutants_of(tree, file)]
+        mutants = [mutant for file in files for mutant in mutants_of(tree, file)]
         drawn = draw(mutants, [*arguments.without, (arguments.count, arguments.seed)])
         numbers = arguments.only or range(1, len(drawn) + 1)
         survivors = [number for number in numbers if not is_caught(tree, number, drawn[number - 1])]

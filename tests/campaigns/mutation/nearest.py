@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from tests.mutants.registry import ROOT
+
 
 def _in(folder: str, names: str) -> str:
     return " ".join(f"tests/{folder}/test_{name}.py" for name in names.split())
@@ -15,8 +17,15 @@ _STORIES = "tests/interaction tests/paper --ignore=tests/paper/test_index.py"
 _REPLICAS = _in("raft", "founding forgetting")
 _SESSIONS = f"{_in('raft/applier', 'sessions')} {_in('raft/proposer', 'forwarding_proposer forwarding')}"
 _OBJECTS = f"{_in('golden', 'replicated')} {_in('raft/replicated', 'objects')}"
+_LEADING = _in("raft/core", "replication commit flow_control proposals reads snapshot_sending progress")
+_GUARD = (
+    _in("raft/guard", "pace journal starts child"),
+    _in("raft/guard", "releases shortage unchanged habits"),
+)
 
 NEAREST = {
+    "raft/core/leader.py": (_LEADING, f"{_CORE} {_FOUNDING}", _STORIES),
+    **{f"raft/guard/{path.name}": _GUARD for path in sorted(ROOT.glob("raft/guard/*.py"))},
     "raft/core/founding.py": (_FOUNDING, _REPLICAS, _CORE, _STORIES),
     "raft/core/blank.py": (_FOUNDING, _REPLICAS, _CORE, _STORIES),
     "raft/core/storages.py": (_FOUNDING, _REPLICAS, _CORE, _STORIES),

@@ -267,8 +267,9 @@ def test_late_answers_of_an_earlier_transfer_move_nothing() -> None:
     a = network["a"]
     sender = a.progress["c"].sender
     assert sender is not None
-    a.step("c", InstallSnapshotResponse(1, 5, 40, 40))
-    assert not sender.wants_chunk()
+    before = sender.received_bytes
+    a.step("c", InstallSnapshotResponse(1, 5, before + 20, before + 20))
+    assert sender.received_bytes == before and not sender.wants_chunk()
     a.step("c", InstallSnapshotResponse(1, 11, 1 << 40, 20))
     drain(a)
     assert sender.wants_chunk() is False
