@@ -24,7 +24,10 @@ DOCS = ROOT / "docs"
     ],
 )
 def test_its_code_runs(name):
-    code = "\n".join(block.text for block in blocks(DOCS / f"{name}.md") if block.info == "python")
+    shown = list(blocks(DOCS / f"{name}.md"))
+    if name == "recipes/settings":  # the reference continues its example
+        shown += blocks(DOCS / "reference/recipes.md")
+    code = "\n".join(block.text for block in shown if block.info == "python")
     assert "assert " in code
     with TimedCluster() as cluster:
         done = subprocess.run(
