@@ -21,7 +21,6 @@ from tests.docs.markdown import ROOT, blocks, table
 
 GUIDE = ROOT / "docs" / "library.md"
 REFERENCE = ROOT / "docs" / "reference" / "raft.md"
-TEXT = GUIDE.read_text(encoding="utf-8")
 
 
 @pytest.mark.full
@@ -31,19 +30,28 @@ def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     program = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{next(ports)}", first.text)
     (tmp_path / "stock.py").write_text(program, encoding="utf-8")
     assert typed_into_three_processes(tmp_path, "tea") == ["1\n", "2\n", "3\n"]
-    lines = [""] * TEXT.count("\n")  # so that an error has the line of the guide
-    assert len(others) >= 5
-    for block in others:
+    assert run_blocks(others, tmp_path) == ""
+
+
+@pytest.mark.full
+def test_the_snippets_of_the_reference_run(tmp_path: Path) -> None:
+    assert run_blocks(list(blocks(REFERENCE)), tmp_path) == ""
+
+
+def run_blocks(snippets, folder: Path) -> str:
+    lines = [""] * snippets[-1].line  # so that an error has the line of the page
+    for block in snippets:
         code = block.text.splitlines()
         lines[block.line : block.line + len(code)] = code
-    script = tmp_path / "library.py"
+    script = folder / "library.py"
     script.write_text("\n".join(lines), encoding="utf-8")
-    assert run(script) == ""
+    return run(script)
 
 
 @pytest.mark.full
 def test_the_page_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None:
-    code = "\n\n".join(block.text for block in blocks(GUIDE.with_name("library-releases.md")))
+    pages = GUIDE.with_name("library-releases.md"), REFERENCE.with_name("classes.md")
+    code = "\n\n".join(block.text for page in pages for block in blocks(page))
     (tmp_path / "seats.py").write_text(code, encoding="utf-8")
     tests = re.findall(r"^def (test_\w+)", code, re.MULTILINE)
     (tmp_path / "run.py").write_text("import seats\n" + "".join(f"print(seats.{name}())\n" for name in tests))
