@@ -1,4 +1,4 @@
-"""Prints the last table of bench/README.md: the figures of the single programs that have a goal.
+"""Prints a table with the figures of the single programs that have a goal.
 
 `python -m bench.summary` prints it in Markdown, and the campaign `figures` ends with it. Rows of another day
 or machine have a table of their own, because only ratios can be compared between them.

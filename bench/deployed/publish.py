@@ -19,7 +19,7 @@ from bench.deployed.results import PUBLISHED, Part, read_parts, write_parts
 from bench.deployed.rows import FLEET_ROWS, ROWS
 from bench.deployed.tables import fleet_headline, headline, table
 
-PAGES: Final = (ROOT / "README.md", ROOT / "bench" / "README.md", ROOT / "docs" / "performance.md")
+PAGES: Final = (ROOT / "README.md", ROOT / "bench" / "README.md")
 MARKED: Final = re.compile(r"(<!-- figures: (\w+) -->\n).*?(<!-- end of figures -->)", re.DOTALL)
 MIN_RUNS: Final = 3
 MIN_APART_SECONDS: Final = 600
