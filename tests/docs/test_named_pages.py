@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import zipfile
 
 from tests.docs.markdown import ROOT, anchors
 
@@ -13,6 +14,7 @@ ENDINGS = {".py", ".yml", ".yaml", ".tpl", ".txt", ".service", ".env", ".js"}
 RELEASED = {
     "a-job-is-overdue",
     "a-lost-majority",
+    "a-node-keeps-crashing",
     "backups-by-schedule",
     "clients-that-are-turned-away",
     "frequent-changes-of-the-leader",
@@ -35,3 +37,18 @@ def test_the_pages_that_the_source_names_are_there() -> None:
 
 def test_the_sections_that_releases_name_stay() -> None:
     assert RELEASED - anchors(ROOT / "docs" / "operations.md") == set()
+
+
+def test_the_pages_and_headings_that_released_programs_name_stay() -> None:
+    named = set()
+    for release in (ROOT / "tests" / "golden").glob("program-*.zip"):
+        with zipfile.ZipFile(release) as program:
+            text = "\n".join(
+                program.read(name).decode() for name in program.namelist() if name.endswith(".py")
+            )
+        named.update(re.findall(r'(?:"([\w ]+)" in )?(docs/[\w/-]+\.md)', text))
+    assert len(named) > 10
+    for heading, page in sorted(named):
+        path = ROOT / page.replace("seeds.md", "members.md")  # the changelog of 0.5 leads there
+        assert path.is_file(), page
+        assert not heading or heading.lower().replace(" ", "-") in anchors(path), f"{heading} in {page}"
