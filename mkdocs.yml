@@ -65,7 +65,6 @@ nav:
       - docs/tutorial.md
       - docs/coming-from.md
       - docs/evidence.md
-      - docs/performance.md
   - Programming:
       - docs/client.md
       - docs/django.md
@@ -82,12 +81,12 @@ nav:
       - docs/history.md
       - docs/zeromq.md
       - docs/etcd.md
-      - docs/move.md
+      - examples/README.md
+  - Library:
       - docs/library.md
       - docs/library-releases.md
       - docs/library-deployment.md
       - docs/actors.md
-      - examples/README.md
   - Operations:
       - docs/three-machines.md
       - docs/deployment.md
@@ -97,10 +96,12 @@ nav:
       - docs/backup.md
       - docs/restore.md
       - docs/second-site.md
+      - docs/move.md
+      - docs/performance.md
       - docs/limits.md
-      - docs/upgrade.md
-      - docs/operations.md
       - docs/web-ui.md
+      - docs/upgrade.md
+  - Troubleshooting: docs/operations.md
   - Reference:
       - docs/cli.md
       - docs/configuration.md
@@ -122,6 +123,7 @@ nav:
               - docs/reference/client/testing.md
           - docs/reference/client-cases.md
           - docs/reference/recipes.md
+          - docs/reference/classes.md
           - docs/reference/raft.md
           - docs/reference/actors.md
       - docs/recipes/keys.md
@@ -135,15 +137,17 @@ nav:
       - docs/reference/files.md
       - docs/reference/etcd.md
       - docs/protocol.md
-      - docs/disk.md
-      - docs/reference/formats.md
       - bench/README.md
       - CHANGELOG.md
   - Contributing:
       - CONTRIBUTING.md
       - docs/architecture.md
+      - docs/extending.md
       - docs/departures.md
+      - docs/disk.md
+      - docs/reference/formats.md
       - docs/testing.md
+      - docs/campaigns.md
       - tests/README.md
       - docs/releasing.md
       - SECURITY.md

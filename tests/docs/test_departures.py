@@ -9,7 +9,7 @@ from tests.docs.markdown import ROOT
 
 def test_the_files_and_tests_of_the_additions_are_there() -> None:
     lines = (ROOT / "docs/departures.md").read_text().splitlines()
-    rows = [line.split(" | ")[3:] for line in lines if line.startswith("|") and ".py" in line]
+    rows = [line.split(" | ")[-2:] for line in lines if line.startswith("|") and ".py" in line]
     assert len(rows) > 10
     for files, test in rows:
         for name in re.findall("`(.+?)`", files):
