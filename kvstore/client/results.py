@@ -242,6 +242,7 @@ class NodeStatus(NamedTuple):
     behind: tuple[str, ...] = ()  # members that run, and have not stored what the leader sent 10 s ago
     history_limit_bytes: int = 64 << 20  # of the store's own history; 0: none. Reported since 0.7
     memory_full: tuple[str, ...] = ()  # members whose own data has filled their memory. Reported since 0.8
+    is_due_vote: bool = False  # it gets a vote as soon as it has caught up. Reported since 0.8
 
 
 class State(Enum):
@@ -445,7 +446,7 @@ def decode_status(result: list[Any]) -> NodeStatus:
     known |= _clocks_and_archives(fields)
     known["member"] = str(fields.get("member", "voter"))
     known["etcd"] = str(fields.get("etcd", ""))
-    for name in ("quota_exceeded", "is_joint", "lists_clients", "watch_trees", "is_counted"):
+    for name in ("quota_exceeded", "is_joint", "lists_clients", "watch_trees", "is_counted", "is_due_vote"):
         known[name] = bool(fields.get(name, False))
     for name in ("members", "refused_by", "waiting", "peer_endpoints"):
         known[name] = _strings(fields.get(name))

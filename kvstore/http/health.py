@@ -43,6 +43,8 @@ def readiness(status: NodeStatus | None, committed_index: int | None) -> list[Ch
     if status is None:
         return [Check("loop", "the node does not answer")]
     member = {"waiting": "it waits to be added to a cluster", "removed": "it was removed from its cluster"}
+    # Whoever waits for this node before stopping the next one counts on its vote.
+    due = "it is about to get a vote" if status.is_due_vote else ""
     fence = "" if status.fenced is None else str(status.fenced.get("reason") or "its state is wrong")
     if status.node in status.behind:  # the other nodes' statuses may not get here either
         lag = f"it {BEHIND_TEXT}"
@@ -53,7 +55,7 @@ def readiness(status: NodeStatus | None, committed_index: int | None) -> list[Ch
         lag = f"it lacks {behind} entries" if behind > 0 else ""
     return [
         Check("loop", ""),
-        Check("member", member.get(status.member, "")),
+        Check("member", member.get(status.member, due)),
         Check("fence", fence),
         Check("leader", "" if status.leader else "it knows no leader"),
         Check("applied", lag),

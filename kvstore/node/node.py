@@ -84,6 +84,9 @@ def run_node(settings: NodeSettings, make_transport: MakeTransport = ZeroMqTrans
     OwnNameUnknown if the host name of one stays unknown, CertificateUnusable, and whatever ends an actor.
     """
     logs.configure(settings.name, settings.log_level, settings.log_format)
+    log.info("event=starting data_dir=%r", os.path.abspath(settings.data_dir))
+    for reason in settings.overridden:
+        log.warning("event=setting_overridden reason=%r remedy='give both the same value'", reason)
     spare_address_space()
     check_certificates(settings)
     limits = within_open_files(LIMITS)

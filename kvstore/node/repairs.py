@@ -37,6 +37,7 @@ def view_of(
         unix_seconds=heard.unix_seconds,
         hold=heard.hold,
         founders=heard.founders,
+        seeds=heard.seeds,
     )
 
 

@@ -29,6 +29,7 @@ class Note(NamedTuple):
     restored_to: int = 0  # the moment from which the founders restored this cluster, in the same unit
     bump: int = 0  # the --bump-revision of `snapshot restore`, for the first leader
     source_end: int = 0  # where the founders' source ended: its log index, or the revision of a file of etcd
+    lent: int = 0  # it lost its vote only to a rebuild or to silence, so it returns as no newcomer
 
 
 def note_of(address: str) -> Note:

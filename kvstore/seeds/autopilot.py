@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 
 from kvstore.protocol.admin import MAX_MEMBERS, is_spare, join_address, mark_spare, split_address
 from kvstore.protocol.member_notes import NOT_HEARD, Note, is_auto, note_of, wanted_voters, with_note
-from kvstore.seeds.hello import Hello, Hold, State, in_order, members_among, name_order, storage_in
+from kvstore.seeds.hello import Hello, Hold, State, in_order, members_among, storage_in
+from kvstore.seeds.votes import chosen_voters
 from raft import Configuration
 
 DAY_SECONDS: Final = 86_400
@@ -30,6 +31,7 @@ class ClusterView(NamedTuple):
     unix_seconds: int
     hold: Hold | None = None  # why this leader repairs nothing; None: it does
     founders: tuple[str, ...] = ()  # in its settings
+    seeds: Set[str] = frozenset()  # those founders, or else the nodes that answer at its list of seeds
 
 
 class Step(NamedTuple):
@@ -219,6 +221,7 @@ def _give_place(view: ClusterView, notes: Mapping[str, Note], hello: Hello) -> S
     note = notes[name]
     note = note._replace(
         auto=note.auto or name in now.voters,
+        lent=note.lent or name in now.voters,
         retired=0,
         rebuilding=1,
         rebuilt_at=view.unix_seconds if _is_counted(note, hello) else 0,
@@ -235,22 +238,23 @@ def _progress(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
 
 
 def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
-    """Votes go to the founders, and then in the order of names, so the nodes that scale down first have
-    none."""
     now, heard = view.now, _members_heard(view)
     wanted = _settled(notes)
     ready = {name for name in view.caught_up & view.healthy & heard.keys() if is_auto(now.addresses[name])}
     # A voter keeps its vote through a restart, unless there are too many anyway.
     unfit = now.voters - view.healthy if len(now.voters) > wanted else view.overdue
     unfit = unfit | {name for name, hello in heard.items() if hello.state is not State.WELL}
-
-    def rank(name: str) -> tuple[object, ...]:
-        return name in unfit, not notes.get(name, Note()).founder, name_order(name)
-
-    voters = frozenset(sorted(now.voters | ready, key=rank)[:wanted])
+    voters = frozenset(chosen_voters(now, ready, wanted, view.seeds, unfit=unfit, notes=notes))
     if voters != now.voters:
         gained, lost = in_order(voters - now.voters), in_order(now.voters - voters)
-        changed = {name: note._replace(auto=1) if name in lost else note for name, note in notes.items()}
+        changed = dict(notes)
+        for name, note in notes.items():
+            if name in voters:
+                changed[name] = note._replace(lent=0)
+            elif name in lost:
+                changed[name] = note._replace(auto=1, lent=name in unfit)
+            if len(now.voters) > wanted and view.seeds and name not in voters | view.seeds | unfit:
+                changed[name] = changed[name]._replace(founder=0)  # or it would take a seed's vote next
         detail = f"promoted={','.join(gained) or 'none'} demoted={','.join(lost) or 'none'}"
         yield Step("votes_moved", detail, _change(now, changed, voters=voters))
 

@@ -14,10 +14,11 @@ from typing import Final, NamedTuple
 
 from actors import Actor
 from kvstore.protocol.admin import endpoints_of
-from kvstore.protocol.member_notes import retired_among
+from kvstore.protocol.member_notes import is_auto, retired_among, wanted_voters
 from kvstore.seeds.founding import Join, Redraw, View, Wait, admission, cluster_to_ask, founders_of
 from kvstore.seeds.hello import Hello, Hold, State, hold_text, members_among, storage_in
 from kvstore.seeds.neighbours import LookUp, Neighbours
+from kvstore.seeds.votes import chosen_voters
 from raft import Configuration
 from raft.core.membership import PENDING
 
@@ -56,6 +57,7 @@ class Facts(NamedTuple):
     differing: Collection[str]
     unix_seconds: int
     is_disputed: bool = False  # its data stays until a person decides
+    seeds: frozenset[str] = frozenset()  # the names in --founders, or else of the nodes at a list of seeds
 
 
 @dataclass(slots=True)
@@ -67,6 +69,7 @@ class Heard:
     founders: tuple[str, ...]
     doubtful: frozenset[str]  # members whose state differs from this node's
     unix_seconds: int
+    seeds: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True)
@@ -119,7 +122,12 @@ class Member:
             return None
         founders = () if self._seeding is None else self._seeding.founders
         return Heard(
-            [own, *others], self._hold(facts), founders, frozenset(facts.differing), facts.unix_seconds
+            [own, *others],
+            self._hold(facts),
+            founders,
+            frozenset(facts.differing),
+            facts.unix_seconds,
+            facts.seeds,
         )
 
     def _told_apart(self, hello: Hello, facts: Facts) -> Hello:
@@ -137,6 +145,20 @@ class Member:
         """What the other members have said."""
         heard = members_among(self._others, configuration, self._own.cluster_id)
         return [hello for name, hello in heard.items() if name != self._own.name]
+
+    def is_due_vote(self, now: Configuration, leader: str | None, seeds: frozenset[str]) -> bool:
+        """Whether this node gets a vote as soon as it has caught up, with no further command or node."""
+        name = self._own.name
+        if name in now.voters:  # a rebuilt node first reads the configurations of its lost directory
+            return self._seeding is not None and storage_in(now, name) not in (0, self._base.storage_id)
+        if name in now.incoming or now.retiring:
+            return name in now.incoming and (len(now.incoming) == 1 or not now.retiring)
+        heard = {hello.name: hello for hello in (self._own, *self.members_heard(now))}
+        leading = heard.get(leader or name, self._own)  # until it is heard, it is taken to be set up alike
+        if not leading.has_seeds or leading.no_repair:
+            return False
+        able = {each for each in now.learners & heard.keys() if is_auto(now.addresses.get(each, ""))}
+        return name in chosen_voters(now, able, wanted_voters(now.addresses, now.voters), seeds)
 
     def heard_of_cluster(self) -> list[Hello]:
         """What the nodes with data of this cluster have said, whatever their data directories."""

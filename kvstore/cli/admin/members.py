@@ -103,7 +103,10 @@ def add(ctx: click.Context, name: str, endpoint: str, learner: bool, spare: bool
             learner and before is not None and before.role == "learner" and _moves_votes(ctx.obj, client)
         )
     _show(ctx.obj, changed)
-    if is_kept:
+    if learner and any(one.name == name and one.role == "voter" for one in changed.members):
+        remedy = f"To make it a learner, run `assent member demote {name}`"
+        click.echo(f"assent: warning: {name} is a voter already, and keeps its vote. {remedy}", err=True)
+    elif is_kept:
         click.echo(
             f"assent: {name} now stays a learner: the cluster neither promotes nor retires it", err=True
         )

@@ -195,6 +195,7 @@ class Gossip:
             "behind": self._behind(),
             "has_seeds": self._seeding is not None,
             "voters_wanted": self._membership.wanted_voters,
+            "is_due_vote": self.member.is_due_vote(now, self._standing().leader_id, self._membership.seeds),
             "retired": in_order(self._membership.retired),
             "incoming": in_order(self._membership.configuration.incoming),
             "outgoing": in_order(self._membership.configuration.retiring),
@@ -225,6 +226,7 @@ class Gossip:
         configuration, fence = self._membership.configuration, self._standing().fence
         if not self._membership.is_known:
             return  # it has just started, and would pass for empty
+        self._membership.seeds = self._seed_names(now)
         facts = Facts(
             configuration,
             self._committed.index,
@@ -236,6 +238,7 @@ class Gossip:
             knows_notes=self.version.applied >= NOTES_VERSION or bool(self._membership.wanted_voters),
             differing=self._differing,
             unix_seconds=int(self._unix_time()),
+            seeds=self._membership.seeds,
         )
         if (heard := self.member.tend(facts, now)) is None:
             return
@@ -255,12 +258,22 @@ class Gossip:
         if self._seeding.founders or not self.member.neighbours.is_list:
             return Founders(self._seeding.founders)
         heard = {each.name for each in self.member.members_heard(self._membership.configuration)}
+        return founders_at(self._at_seeds(self._seeding, now), are_all_heard=self.other_members() <= heard)
+
+    def _seed_names(self, now: float) -> frozenset[str]:
+        if self._seeding is None:
+            return frozenset()
+        if self._seeding.founders or not self.member.neighbours.is_list:
+            return frozenset(self._seeding.founders)
+        return frozenset(founders_at(self._at_seeds(self._seeding, now), are_all_heard=True).names)
+
+    def _at_seeds(self, seeding: Seeding, now: float) -> dict[str, list[str]]:
         # A node that misses nobody does not call its own endpoint, so it gets no answer from there.
         at_seeds = self.member.neighbours.at_seeds(now)
-        for seed, addresses in self._seeding.look_up(False).items():
+        for seed, addresses in seeding.look_up(False).items():
             if {self._peers.own.peer_endpoint, *self._own_ways}.intersection(addresses):
                 at_seeds[seed] = [self._node]
-        return founders_at(at_seeds, are_all_heard=self.other_members() <= heard)
+        return at_seeds
 
     def _on_held(self, message: Held) -> None:
         self.member.holds = message.holds

@@ -41,6 +41,7 @@ from kvstore.protocol.admin import (
 )
 from kvstore.protocol.member_notes import is_auto, note_of, retired_among, wanted_voters
 from kvstore.seeds.hello import in_order
+from kvstore.seeds.votes import chosen_voters
 from raft import Configuration
 from raft.actor_messages import (
     ChangeConfiguration,
@@ -143,6 +144,7 @@ class MembershipRequests:
         self.is_removed = False
         self.retired: frozenset[str] = frozenset()  # learners that count for nothing until they return
         self.repairs = False  # this node has seeds, and changes the members by itself while it leads
+        self.seeds: frozenset[str] = frozenset()  # the nodes that its settings name as seeds
         self._told_role = ""  # this node's role at the last check; a change may be logged
 
     # -- the membership ------------------------------------------------------------------------------------
@@ -352,8 +354,7 @@ class MembershipRequests:
         A node that stands in for a silent one must not be stopped, although the number of voters is right.
         """
         now = self.configuration
-        able = in_order(now.voters | {name for name in now.learners if self._may_get_vote(name)})
-        final = sorted(able, key=lambda name: not note_of(now.addresses.get(name, "")).founder)[:wanted]
+        final = chosen_voters(now, set(filter(self._may_get_vote, now.learners)), wanted, self.seeds)
         losing = in_order(now.voters.difference(final))
         gaining = [name for name in final if name not in now.voters and (losing or name not in self.retired)]
         return gaining, losing

@@ -271,6 +271,7 @@ class NodeSettings:
     log_grows_with_state: bool = False  # true if max_log_mib was not given
     recent_history_mib: int = 0  # instead of history_mib, for the last minutes; 0 if that or a time was given
     most_memory_mib: int = 1 << 30  # what the node could have when it started
+    overridden: tuple[str, ...] = ()  # a sentence for each value of the file that a variable has replaced
 
     @property
     def raft_config(self) -> RaftConfig:
@@ -395,7 +396,20 @@ def load_settings(
     if all(sources[name] == "the default" for name in ("history_mib", "history_seconds")):
         values["recent_history_mib"] = RECENT_HISTORY_MIB
     values["log_grows_with_state"] = sources["max_log_mib"] == "the default"
+    values["overridden"] = tuple(
+        f"{row.variable}={environment[row.variable]} overrides {row.name} = {written[row.name]} in {config}"
+        for row in ROWS
+        if written and row.name in written and sources[row.name] == row.variable
+        if not _means(row, written[row.name], values[row.name])
+    )
     return _settings(values)
+
+
+def _means(row: Row, raw: object, value: object) -> bool:
+    try:
+        return bool(row.kind.parse(raw) == value)
+    except ValueError:
+        return False
 
 
 def _default_with_seeds(name: str, data_dir: object, peer: object) -> str | None:

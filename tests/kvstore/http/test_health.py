@@ -24,6 +24,7 @@ from tests.kvstore.http.fake_nodes import ENDPOINTS, FakeNodes, status_of
         ({"member": "removed", "leader": None}, 10, ["member", "leader"]),
         ({"member": "waiting", "leader": None}, 0, ["member", "leader"]),
         ({"member": "learner"}, 10, []),
+        ({"member": "learner", "is_due_vote": True}, 10, ["member"]),
         ({"fenced": {"reason": "outvoted"}}, 10, ["fence"]),
     ],
 )

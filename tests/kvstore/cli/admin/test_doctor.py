@@ -105,6 +105,12 @@ def test_round_trips_are_judged_by_the_election_timeout() -> None:
     assert troubles(*patient) == []
 
 
+def test_the_address_of_a_retired_node_is_to_leave_the_key_file() -> None:
+    gone = AskedNode("tcp://127.0.0.1:4", "", error=errors.Unreachable(()))
+    for running, remedy in ((1, 2, 3), "assent keys endpoints"), ((1, 2), "Start it"):
+        assert remedy in findings(*map(seen, running), gone)[1].remedy
+
+
 def test_a_lost_member_is_a_warning_and_a_lost_majority_an_error() -> None:
     silent = [
         AskedNode(ENDPOINTS[number - 1], f"n{number}", error=errors.Unreachable(())) for number in (2, 3)

@@ -121,6 +121,10 @@ def test_each_command_asks_for_what_it_says_and_shows_the_members(
     assert shown.stdout == f"n1\tvoter\tleads\t{PEERS[0]}\t{ENDPOINTS[0]}\nn2\tlearner\t-\t{PEERS[1]}\t-\n"
 
 
+def test_adding_a_voter_as_a_learner_names_the_command_that_takes_its_vote(cluster: Pretended) -> None:
+    assert "`assent member demote n1`" in run(cluster, "member", "add", "n1", PEERS[0], "--learner").stderr
+
+
 def test_adding_a_member_again_names_the_command_for_a_lost_disk(cluster: Pretended) -> None:
     shown = run(cluster, "member", "add", "n1", PEERS[0])
     assert shown.stdout == run(cluster, "member", "list").stdout

@@ -85,6 +85,14 @@ def test_flag_before_environment_before_file_before_default(tmp_path: Path) -> N
     assert load_settings(ENOUGH, {}).log_level == "info"
 
 
+def test_a_variable_that_overrides_another_value_of_the_file_is_named(tmp_path: Path) -> None:
+    file = tmp_path / "node.toml"
+    file.write_text('name = "n1"\nseeds = "127.0.0.1"\ninsecure = true\ndata_dir = "/mounted"\npriority = 2')
+    variables = {"ASSENT_DATA_DIR": "/data", "ASSENT_PRIORITY": "2", "ASSENT_NAME": "n2"}
+    settings = load_settings({"name": "n3"}, variables, file)
+    assert settings.overridden == (f"ASSENT_DATA_DIR=/data overrides data_dir = /mounted in {file}",)
+
+
 def test_everything_from_the_environment() -> None:
     environment = {
         "ASSENT_NAME": "n2",
