@@ -136,6 +136,7 @@ nav:
       - docs/reference/history.md
       - docs/reference/files.md
       - docs/reference/etcd.md
+      - docs/reference/json.md
       - docs/protocol.md
       - bench/README.md
       - CHANGELOG.md
