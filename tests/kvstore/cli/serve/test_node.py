@@ -105,6 +105,7 @@ def test_a_node_that_waits_ends_cleanly(node: Node, words: dict[str, str]) -> No
     node.flags["--peer"] = node.flags.pop("--cluster").removeprefix("n1=")
     process = node.start(**words)
     assert process.stderr is not None
+    assert f"data_dir={node.flags['--data-dir']!r}" in process.stderr.readline()
     first = process.stderr.readline()
     assert "waiting" in first or "joining" in first
     process.terminate()
