@@ -15,11 +15,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.peers.etcd_cluster import EtcdCluster
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.mirror import Put, batches
 from kvstore.client import Client
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_side import EtcdSide
+from kvstore.move.mirror import Put, batches
 from kvstore.testing.ports import free_ports
 
 WAIT_SECONDS = 600

@@ -54,3 +54,13 @@ def _seconds_in(unit: str) -> int:
     if unit == "M" or unit.lower() not in _SECONDS:
         raise ValueError(f"has the unit {unit!r}: expected s, m, h, d or w. Write months and years in days")
     return _SECONDS[unit.lower()]
+
+
+def format_duration(seconds: int) -> str:
+    """Writes "30 days" or "1 hour 30 minutes"."""
+    parts = []
+    for unit, unit_seconds in UNITS.items():
+        count, seconds = divmod(seconds, unit_seconds)
+        if count:
+            parts.append(f"{count} {unit}{'s' * (count != 1)}")
+    return " ".join(parts) or "0 seconds"

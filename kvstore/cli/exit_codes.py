@@ -46,8 +46,8 @@ _CODES = {
     "kvstore.cli.exit_codes.AnswerCut": REFUSED,
     "kvstore.cli.exit_codes.Purged": COMPACTED,
     "kvstore.cli.exit_codes.NameTaken": REFUSED,
-    "kvstore.cli.exit_codes.NotOurs": REFUSED,
-    "kvstore.cli.exit_codes.NotEqual": NOT_EQUAL,
+    "kvstore.move.errors.NotOurs": REFUSED,
+    "kvstore.move.errors.NotEqual": NOT_EQUAL,
     "kvstore.cli.data.child.CommandUnusable": COMMAND_UNUSABLE,
     "kvstore.cli.data.locks.HeldBy": HELD_BY_ANOTHER,
     "kvstore.cli.data.locks.LockLost": LOCK_LOST,
@@ -125,18 +125,6 @@ class AnswerCut(AssentError):
 
 class NameTaken(AssentError):
     """Object storage has a backup of this name."""
-
-    __slots__ = ()
-
-
-class NotOurs(AssentError):
-    """The target of an export or import has data that others have written."""
-
-    __slots__ = ()
-
-
-class NotEqual(AssentError):
-    """A copy has ended without the proof that both stores are equal."""
 
     __slots__ = ()
 

@@ -17,6 +17,7 @@ import click
 
 from kvstore.cli import escapes
 from kvstore.errors import AssentError
+from kvstore.plural import counted as counted
 from kvstore.process import journal
 
 
@@ -102,11 +103,6 @@ def _writing() -> Iterator[None]:
         raise
     except OSError as error:
         raise OutputFailed(error) from None
-
-
-def counted(count: int, noun: str) -> str:
-    """A number with its noun, as in "1 lease" and "2 leases"."""
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
 def write_table(header: Sequence[str], rows: Iterable[Sequence[bytes | str]], *, ending: bytes = b"") -> None:

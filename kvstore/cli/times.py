@@ -10,7 +10,7 @@ import re
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import Final
 
-from kvstore.durations import UNITS, WHOLE_PART, parse_duration
+from kvstore.durations import WHOLE_PART, parse_duration
 
 _MOMENT: Final = r"""(?xi)
     (?: (?P<day> today | yesterday | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{8}(?=t) ) (?: t | \ (?:at\ )? | $ ) )?
@@ -106,13 +106,3 @@ def _zone(name: str) -> tzinfo:
 def format_time(moment: datetime, zone: tzinfo | None = None) -> str:
     """Writes a moment for people. parse_time() reads it as the beginning of that second."""
     return moment.astimezone(zone).strftime("%Y-%m-%d %H:%M:%S %z")
-
-
-def format_duration(seconds: int) -> str:
-    """Writes "30 days" or "1 hour 30 minutes"."""
-    parts = []
-    for unit, unit_seconds in UNITS.items():
-        count, seconds = divmod(seconds, unit_seconds)
-        if count:
-            parts.append(f"{count} {unit}{'s' * (count != 1)}")
-    return " ".join(parts) or "0 seconds"

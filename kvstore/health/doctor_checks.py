@@ -11,12 +11,11 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.health import doctor_time
-from kvstore.cli.admin.alarms import ToldAlarm, merged
+from kvstore.health.alarms import ToldAlarm, merged
 from kvstore.health.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
-from kvstore.cli.admin.rival_clusters import stranger_remedy
-from kvstore.health.findings import Finding, findings
+from kvstore.health.findings import Finding, findings, stranger_remedy
+from kvstore.health.quantiles import quantile
 from kvstore.health.repairs import remarks
-from kvstore.http.rates import quantile
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 from kvstore.remedies import REMEDIES, remedy_name
 

@@ -126,3 +126,15 @@ def _behind(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
     for node in newest_of(statuses).behind if statuses else ():
         if node not in explained:
             yield Finding("member_behind", node, f"it {BEHIND_TEXT}", f"{node} {BEHIND_TEXT}")
+
+
+def stranger_remedy(statuses: Collection[NodeStatus]) -> str:
+    if any(status.has_seeds for status in statuses):
+        return (
+            "Remove it from --endpoints. If it belongs here and its data is not needed, stop it, move its "
+            "data directory away, and start it again."
+        )
+    return (
+        "Remove it from --endpoints. If it belongs here and its data is not needed, start it on an empty "
+        "directory with --join in place of --cluster, and run `assent member replace` or `assent member add`."
+    )

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Sequence
 from itertools import zip_longest
 from typing import Any, Final
 
+from kvstore.health.quantiles import quantile
 from kvstore.http.observation_types import Second, SeenNode
-from kvstore.protocol.metric_names import BOUNDS_SECONDS
 
 KEPT_SECONDS: Final = 3600
 MAX_GAP_SECONDS: Final = 15  # between two answers; the rates during a longer gap stay unknown
-MOST: Final = 0.99  # the quantile of the request times that is reported
+
 
 WRITES: Final = ("write",)
 READS: Final = ("read", "stale_read")
@@ -99,25 +99,6 @@ def increase(before: Sequence[float], after: Sequence[float]) -> list[float]:
     """Returns by how much counters have grown. After a restart they begin at 0."""
     grown = [late - early for early, late in zip(before, after, strict=False)]
     return list(after) if len(before) != len(after) or any(each < 0 for each in grown) else grown
-
-
-def quantile(histogram: Sequence[float], share: float = MOST) -> float | None:
-    """Estimates the time within which this share of the observations finished; None if there are none.
-
-    Within a bucket, the times count as spread evenly.
-    """
-    counts = histogram[:-1]  # without the sum
-    wanted = share * sum(counts)
-    if not wanted:
-        return None
-    # Observations above the last bound have no known duration, so they count as that bound.
-    for least, most, count in zip(
-        (0.0, *BOUNDS_SECONDS), (*BOUNDS_SECONDS, BOUNDS_SECONDS[-1]), counts, strict=True
-    ):
-        if wanted <= count:
-            return round(least + (most - least) * wanted / count, 6)
-        wanted -= count
-    return BOUNDS_SECONDS[-1]
 
 
 def _answered(metrics: Any, kind: str) -> list[float]:

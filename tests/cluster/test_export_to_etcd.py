@@ -14,12 +14,12 @@ from click.testing import CliRunner
 from bench.peers.etcd_cluster import EtcdCluster, find_etcd
 from kvstore.cli import cli
 from kvstore.cli.exit_codes import GENERAL, NOT_EQUAL, REFUSED, USAGE
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.etcd_users import Accounts, read_accounts
-from kvstore.cli.transfer.mirror import Mirror
 from kvstore.client import Client, Operation
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_side import EtcdSide
+from kvstore.move.etcd_users import Accounts, read_accounts
+from kvstore.move.mirror import Mirror
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.etcd.__main__ import assent
@@ -252,7 +252,7 @@ def test_a_preparation_finds_that_etcd_has_no_room_for_the_leases(tmp_path: Path
 
 
 def test_a_role_that_etcd_refuses_is_named(both: Both, monkeypatch) -> None:
-    monkeypatch.setattr("kvstore.cli.transfer.etcd_users.accounts_of", lambda users: Accounts({}, {"": {}}))
+    monkeypatch.setattr("kvstore.move.etcd_users.accounts_of", lambda users: Accounts({}, {"": {}}))
     assert "cannot copy the role ''" in both.export("--prepare", code=GENERAL)
 
 

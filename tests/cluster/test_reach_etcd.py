@@ -12,9 +12,10 @@ from click.testing import CliRunner
 from bench.peers.etcd_cluster import EtcdCluster, find_etcd
 from kvstore.cli import cli
 from kvstore.cli.exit_codes import GENERAL, USAGE
-from kvstore.cli.transfer import etcd_gateway
-from kvstore.cli.transfer.etcd_access import Access, tunnel_for, with_variables
-from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
+from kvstore.cli.transfer.etcd_variables import with_variables
+from kvstore.move import etcd_gateway
+from kvstore.move.etcd_access import Access, tunnel_for
+from kvstore.move.etcd_gateway import EtcdFailed, Gateway
 from kvstore.testing.ports import free_ports
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.etcd.real_server import AUTHORITY, CERTIFICATES
@@ -81,7 +82,7 @@ def test_the_password_comes_from_the_user_its_own_variable_or_the_terminal(shell
         assert "authentication failed" in shell.run(shell.url, USER="root", PASSWORD="wrong", code=GENERAL)
         assert "set ETCDCTL_PASSWORD" in shell.run(shell.url, USER="root", code=GENERAL)
         typed = iter([PASSWORD, "wrong"])
-        monkeypatch.setattr(etcd_gateway, "asked_password", lambda name: next(typed))
+        monkeypatch.setattr("kvstore.cli.transfer.etcd_variables.asked_password", lambda name: next(typed))
         shell.run(shell.url, USER="root")
         assert "authentication failed" in shell.run(shell.url, USER="root", code=GENERAL)
 

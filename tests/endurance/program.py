@@ -26,7 +26,7 @@ LOOK_SECONDS: Final = 0.2  # at the file of the clock
 # By a word of the command, the module and the name of each time. A dictionary has several.
 SHRINKING: Final = (
     ("node", "kvstore.gateway.alarms.alarm_list", "ALARMS"),
-    ("doctor", "kvstore.cli.admin.doctor_time", "MAX_ARCHIVE_LAG_SECONDS"),
+    ("doctor", "kvstore.health.doctor_time", "MAX_ARCHIVE_LAG_SECONDS"),
 )
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from random import Random
 from typing import NamedTuple
 
-from kvstore.cli.admin.doctor_results import OK, CheckResult
+from kvstore.health.doctor_results import OK, CheckResult
 
 KINDS = ("hang", "one direction", "one port", "large packets", "thin link", "slow disk")
 WORKS = ("put", "get", "local get", "watch")

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from random import Random, SystemRandom
 
-from kvstore.cli.admin.doctor_results import CheckResult
+from kvstore.health.doctor_results import CheckResult
 from tests.harness import ailments
 from tests.harness.ailments import Ailment, Habits
 from tests.harness.waiting import wait_for

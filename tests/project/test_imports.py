@@ -280,7 +280,21 @@ TABLE = {
     "kvstore/etcd/server": Room(
         (*PROXY, "kvstore.process.listen", "kvstore.process.tls"), ANYTHING | {"h11"}
     ),
-    "kvstore/health": Room(("kvstore.protocol_codes", "kvstore.client", "kvstore.health")),
+    "kvstore/health": Room(
+        (*SERVICE, "kvstore.backup.encryption", "kvstore.client", "kvstore.durations", "kvstore.health"),
+        PURE | {"time"},
+    ),
+    "kvstore/move": Room(
+        (
+            *SERVICE,
+            "kvstore.backup.misfits",
+            "kvstore.client",
+            "kvstore.move",
+            "kvstore.plural",
+            "kvstore.state_machine",
+        ),
+        ANYTHING,
+    ),
     "kvstore/http": Room(
         (
             "kvstore.protocol_codes",
@@ -570,6 +584,10 @@ def test_the_launcher_runs_the_command_line_and_nothing_else():
         ("raft/replica.py", "import time"),
         ("actors/system.py", "from raft import Core"),
         ("kvstore/gateway/gateway_actor.py", "import zmq"),
+        ("kvstore/move/mirror.py", "import click"),
+        ("kvstore/move/mirror.py", "from kvstore.cli import output"),
+        ("kvstore/health/doctor_checks.py", "import click"),
+        ("kvstore/health/doctor_checks.py", "from kvstore.cli import output"),
         ("kvstore/gateway/gateway_actor.py", "from kvstore.state_machine import sessions"),
         ("kvstore/state_machine/leases.py", "import time"),
         ("kvstore/client/engine/core.py", "from kvstore.node import settings"),

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from kvstore.cli.admin.doctor_results import WARNING, CheckResult
+from kvstore.health.doctor_results import WARNING, CheckResult
 from tests.harness.ailments import Ailment, misdiagnosed
 from tests.simulator.planted import OF_SERVICE
 from tests.simulator.run import first_failure, passed

@@ -32,18 +32,6 @@ def better_endpoints(
     return best
 
 
-def stranger_remedy(statuses: Collection[NodeStatus]) -> str:
-    if any(status.has_seeds for status in statuses):
-        return (
-            "Remove it from --endpoints. If it belongs here and its data is not needed, stop it, move its "
-            "data directory away, and start it again."
-        )
-    return (
-        "Remove it from --endpoints. If it belongs here and its data is not needed, start it on an empty "
-        "directory with --join in place of --cluster, and run `assent member replace` or `assent member add`."
-    )
-
-
 def _weight(statuses: Collection[NodeStatus]) -> tuple[bool, int]:
     members = [status for status in statuses if status.member != "waiting"]
     return any(status.leader for status in members), len(members)

@@ -9,11 +9,12 @@ import click
 
 from kvstore.cli import escapes, output
 from kvstore.cli.admin.alarms import trouble_lines
-from kvstore.cli.admin.rival_clusters import better_endpoints, stranger_remedy
+from kvstore.cli.admin.rival_clusters import better_endpoints
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.default_endpoints import LOCAL_CLUSTER
 from kvstore.errors import AssentError, Unreachable
+from kvstore.health.findings import stranger_remedy
 
 if TYPE_CHECKING:
     from kvstore.client import Alarm, Client, NodeStatus

@@ -13,7 +13,8 @@ import click
 from kvstore.cli import Group, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
-from kvstore.cli.times import format_duration, format_time
+from kvstore.cli.times import format_time
+from kvstore.durations import format_duration
 from kvstore.errors import PermissionDenied
 
 if TYPE_CHECKING:

@@ -18,8 +18,9 @@ from kvstore.cli.data.quotas import size_text
 from kvstore.cli.history.purge import purge
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Period, Size
-from kvstore.cli.times import format_duration, format_time
+from kvstore.cli.times import format_time
 from kvstore.client.history_results import time_of
+from kvstore.durations import format_duration
 from kvstore.errors import UpgradeNeeded
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 

@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import datetime
 
-    from kvstore.cli.transfer.etcd_gateway import Gateway
     from kvstore.client import Client, KeyValue
+    from kvstore.move.etcd_gateway import Gateway
 
 _OF_FILES = (
     "file",
@@ -79,8 +79,9 @@ def _of_etcd(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def _gateway(ctx: click.Context, url: str) -> Gateway:
-    from kvstore.cli.transfer.etcd_access import Access, with_variables
-    from kvstore.cli.transfer.etcd_gateway import connected
+    from kvstore.cli.transfer.etcd_variables import with_variables
+    from kvstore.move.etcd_access import Access
+    from kvstore.move.etcd_gateway import connected
 
     access = Access(*(ctx.params[f"etcd_{name}"] for name in ("cacert", "cert", "key", "user")))
     is_typed = ctx.get_parameter_source("etcd_user") is ParameterSource.COMMANDLINE

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.cli import output
 from kvstore.cli.asking import count_down
-from kvstore.cli.exit_codes import NotEqual
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer.assent_side import AssentSide
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.mirror import Mirror, oldest_kept, warn_of_ended
-from kvstore.cli.transfer.own_writes import OwnWrites, some_keys
-from kvstore.cli.transfer.room import check_assent, check_other
 from kvstore.errors import AssentError, PermissionDenied, TooLarge
 from kvstore.key_files import ROOT
+from kvstore.move.assent_side import AssentSide
+from kvstore.move.errors import NotEqual
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_side import EtcdSide
+from kvstore.move.mirror import Mirror, oldest_kept, warn_of_ended
+from kvstore.move.own_writes import OwnWrites, some_keys
+from kvstore.move.room import check_assent, check_other
 from kvstore.protocol_codes import MAX_RAISED_KEYS
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
 
     with (
         invocation.client() as client,
-        closing(AssentSide(client, invocation.async_client, is_user=is_user)) as ours,
+        closing(AssentSide(client, invocation.async_client, is_user=is_user, say=output.say)) as ours,
         ExitStack() as showing,
     ):
         showing.enter_context(progress)
@@ -84,7 +84,7 @@ def import_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
             f"took over {keys} and {output.counted(done.leases, 'lease')}: {changed} changed here, where the "
             f"revision is {done.revision} now, above etcd's {done.etcd_revision}".encode()
         )
-    warn_of_ended(done.ended_leases, etcd.name)
+    warn_of_ended(done.ended_leases, etcd.name, output.warn)
     for warning in done.warnings:
         output.warn(warning)
     if prepare:

@@ -14,17 +14,17 @@ from itertools import chain, islice, product
 from typing import TYPE_CHECKING, Final
 
 from kvstore.cli import output
-from kvstore.cli.exit_codes import NotEqual, NotOurs
 from kvstore.cli.progress import Progress
-from kvstore.cli.transfer import etcd_users, stages
-from kvstore.cli.transfer.assent_side import AssentSide
-from kvstore.cli.transfer.comparison import Comparison, digest_of
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
-from kvstore.cli.transfer.etcd_users import ROOT, Accounts
-from kvstore.cli.transfer.export_mark import PARTIAL, Mark, State
-from kvstore.cli.transfer.mirror import Mirror, oldest_kept, shown, warn_of_ended
-from kvstore.cli.transfer.room import check_etcd, check_other
+from kvstore.move import etcd_users, stages
+from kvstore.move.assent_side import AssentSide
+from kvstore.move.comparison import Comparison, digest_of
+from kvstore.move.errors import NotEqual, NotOurs
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_side import EtcdSide
+from kvstore.move.etcd_users import ROOT, Accounts
+from kvstore.move.export_mark import PARTIAL, Mark, State
+from kvstore.move.mirror import Mirror, oldest_kept, shown, warn_of_ended
+from kvstore.move.room import check_etcd, check_other
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
@@ -64,7 +64,7 @@ def export_etcd(invocation: Invocation, gateway: Gateway, *, replace: bool, prep
         output.write_json(asdict(done))
     else:
         output.write_line(_summary(done).encode())
-    warn_of_ended(done.ended_leases, ours.name)
+    warn_of_ended(done.ended_leases, ours.name, output.warn)
     if must_log_in and not gateway.is_logged_in:
         output.warn("this cluster checks rights, but etcd lets everybody in until `etcdctl auth enable`")
     if done.users:

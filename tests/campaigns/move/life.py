@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import Gateway
 from kvstore.cli.transfer.to_etcd import MARGIN
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import Gateway
 from tests.campaigns.kubernetes.api_server import ApiServer, Caller, ProxiedCluster, Refused
 from tests.campaigns.kubernetes.campaign import config_map
 from tests.campaigns.move import stores

@@ -13,10 +13,10 @@ from pathlib import Path
 
 from bench.deployed.programs import BUILD
 from bench.peers.etcd_cluster import EtcdCluster
-from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
+from kvstore.move.comparison import Row
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_side import EtcdSide
 from kvstore.testing.ports import free_ports
 from tests.campaigns.kubernetes.api_server import ProxiedCluster
 from tests.etcd.dialogue import wait_until_served

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from functools import partial
 from random import Random
 
-from kvstore.cli.admin.doctor_checks import check
-from kvstore.cli.admin.doctor_results import AskedNode, CheckResult, SeenCluster
 from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
+from kvstore.health.doctor_checks import check
+from kvstore.health.doctor_results import AskedNode, CheckResult, SeenCluster
 from tests.harness import ailments
 from tests.harness.ailments import PAUSE_SECONDS, SPAN_SECONDS, Habits
 from tests.simulator.audience import Client

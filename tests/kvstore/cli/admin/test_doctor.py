@@ -14,10 +14,10 @@ from click.testing import CliRunner, Result
 
 from kvstore import errors
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.admin.doctor_checks import check
-from kvstore.cli.admin.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.client import Alarm, ClusterMismatch, KeptPath, KeyRefused
 from kvstore.gateway.alarms.alarm_list import ALARMS, View, member_causes
+from kvstore.health.doctor_checks import check
+from kvstore.health.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.metric_names import BUCKETS
 from kvstore.protocol.snapshot_requests import digest_of

@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
-from kvstore.cli.transfer import etcd_side
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import AnswerTooLong, Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
+from kvstore.move import etcd_side
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import AnswerTooLong, Gateway
+from kvstore.move.etcd_side import EtcdSide
 from tests.harness.draws import draws
 from tests.kvstore.cli.transfer.two_stores import started
 

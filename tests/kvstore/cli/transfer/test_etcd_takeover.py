@@ -10,15 +10,15 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.cli.exit_codes import GENERAL, NOT_EQUAL, REFUSED
-from kvstore.cli.transfer import etcd_side
-from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.from_etcd import MARGIN
-from kvstore.cli.transfer.mirror import Mirror
 from kvstore.client import Client, Compacted, TooLarge
 from kvstore.errors import AssentError
+from kvstore.move import etcd_side
+from kvstore.move.comparison import Row
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import EtcdFailed, Gateway
+from kvstore.move.etcd_side import EtcdSide
+from kvstore.move.mirror import Mirror
 from tests.kvstore.cli.transfer.two_stores import started
 from tests.nobody import nobody
 
@@ -171,7 +171,7 @@ def test_a_write_to_etcd_is_no_success_but_the_end_of_a_lease_is(both, late, cod
         both.etcd.put(f"/{name}", name)
     both.etcd.put("/leased", "", lease=7)
     copy_all = Mirror.copy_all
-    monkeypatch.setattr("kvstore.cli.transfer.mirror._SCANNED_KEYS", 1)
+    monkeypatch.setattr("kvstore.move.mirror._SCANNED_KEYS", 1)
     monkeypatch.setattr(Mirror, "copy_all", lambda *given: (copy_all(*given), late(both)))
     done = both.command("--replace")
     assert done.exit_code == code and said in done.output, done.output

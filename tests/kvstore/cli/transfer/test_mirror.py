@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from kvstore.cli.transfer import mirror
-from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.mirror import KeyLost, Mirror, Put
+from kvstore.move import mirror
+from kvstore.move.comparison import Row
+from kvstore.move.mirror import KeyLost, Mirror, Put
 
 
 class Interrupted(Exception):

@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
-from kvstore.cli.exit_codes import NotOurs
-from kvstore.cli.transfer.assent_side import AssentSide
-from kvstore.cli.transfer.mirror import Mirror, is_parking
 from kvstore.client import Client
+from kvstore.move.assent_side import AssentSide
+from kvstore.move.errors import NotOurs
+from kvstore.move.mirror import Mirror, is_parking
 from kvstore.protocol_codes import MAX_PUT_BYTES
 from tests.harness.draws import draws
 from tests.kvstore.cli.transfer.two_stores import Both, gateway, started

@@ -11,14 +11,14 @@ from contextlib import closing, contextmanager
 from click.testing import CliRunner
 
 from kvstore.cli import cli
-from kvstore.cli.transfer.assent_side import AssentSide
-from kvstore.cli.transfer.etcd_access import Access
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_side import EtcdSide
 from kvstore.cli.transfer.from_etcd import TakenOver, take_over
 from kvstore.client import AsyncClient, Client
 from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.server.server import Server
+from kvstore.move.assent_side import AssentSide
+from kvstore.move.etcd_access import Access
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_side import EtcdSide
 from tests.kvstore.client.fake_server import FakeCluster
 
 

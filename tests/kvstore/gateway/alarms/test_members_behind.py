@@ -4,11 +4,11 @@ import pytest
 
 from kvstore import protocol
 from kvstore.cli.admin.alarms import trouble_lines
-from kvstore.cli.admin.doctor_checks import check
-from kvstore.cli.admin.doctor_results import OK, AskedNode, SeenCluster
 from kvstore.client.results import decode_status
 from kvstore.gateway.alarms.alarm_list import ALARMS
 from kvstore.gateway.alarms.members_behind import MembersBehind, Stored
+from kvstore.health.doctor_checks import check
+from kvstore.health.doctor_results import OK, AskedNode, SeenCluster
 from kvstore.http.health import readiness
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.problems import problems

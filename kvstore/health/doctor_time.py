@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.backup.encryption import how_encrypted
-from kvstore.cli.admin.doctor_results import FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
-from kvstore.cli.times import format_duration
+from kvstore.durations import format_duration
+from kvstore.health.doctor_results import FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.history import wrong_clocks
 from kvstore.protocol.snapshot_requests import digest_of

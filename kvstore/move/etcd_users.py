@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway, bytes_of
+from kvstore.move.etcd_gateway import EtcdFailed, Gateway, bytes_of
 from kvstore.protocol.users import Right, User
 from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 

@@ -18,8 +18,8 @@ from textwrap import shorten
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
-from kvstore.cli.transfer.etcd_access import Access, asked_password, tunnel_for
 from kvstore.errors import AssentError
+from kvstore.move.etcd_access import Access, tunnel_for
 
 MIN_SECONDS: Final = 30.0  # for an answer of etcd, which may be a page of large values
 _MAX_SECONDS: Final = 86_400.0
@@ -82,6 +82,7 @@ class Gateway:
         self.revision = 0  # from the last answer
         self.cluster_id = 0  # likewise
         self.user, self._password = access.login()
+        self._ask_password = access.ask_password
         self._timeout_seconds = min(max(timeout_seconds, access.timeout_seconds, MIN_SECONDS), _MAX_SECONDS)
         self._headers = _HEADERS  # replaced, never changed
         self._way = self.url  # for messages
@@ -131,7 +132,7 @@ class Gateway:
                 return
             if self._password is not None or "authentication failed" not in str(error):
                 raise
-            self._password = asked_password(self.user)
+            self._password = self._ask_password(self.user)
             if self._password is None:
                 raise EtcdFailed(
                     f"{self.url} wants the password of {self.user}, and there is no terminal to ask at: "

@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from kvstore.cli.transfer import stages
-from kvstore.cli.transfer.etcd_gateway import Gateway
-from kvstore.cli.transfer.etcd_users import MARK
+from kvstore.move import stages
+from kvstore.move.etcd_gateway import Gateway
+from kvstore.move.etcd_users import MARK
 
 PARTIAL: Final = "partial"  # in place of the fingerprint, while users and roles are copied
 _STATE: Final = re.compile(r"(\d+):(\d+):(\w+):(\w+):(\d+):(\d+):(\d+):([01])")

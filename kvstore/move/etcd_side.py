@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
-from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.etcd_gateway import AnswerTooLong, EtcdFailed, Gateway, NoAnswer, bytes_of
-from kvstore.cli.transfer.mirror import BATCH_KEYS, KeyLost, Put, shown
+from kvstore.move.comparison import Row
+from kvstore.move.etcd_gateway import AnswerTooLong, EtcdFailed, Gateway, NoAnswer, bytes_of
+from kvstore.move.mirror import BATCH_KEYS, KeyLost, Put, shown
 
 PAGE_BYTES: Final = 4 << 20  # the target size of a page
 # Of a page. etcd bounds a page only by its keys, and loads their values even if it is to send none. Any of

@@ -14,18 +14,18 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
-from kvstore.cli import output
-from kvstore.cli.exit_codes import NotOurs
-from kvstore.cli.transfer import stages
-from kvstore.cli.transfer.etcd_users import IMPORT_MARK
-from kvstore.cli.transfer.mirror import Mirror, batches, is_parking, shown
 from kvstore.errors import PermissionDenied, UserExists, UserNotFound
+from kvstore.move import stages
+from kvstore.move.errors import NotOurs
+from kvstore.move.etcd_users import IMPORT_MARK
+from kvstore.move.mirror import Mirror, batches, is_parking, shown
+from kvstore.plural import counted
 from kvstore.protocol.users import ROLE
 from kvstore.state_machine.leases import MIN_TTL_SECONDS
 
 if TYPE_CHECKING:
-    from kvstore.cli.transfer.assent_side import AssentSide
-    from kvstore.cli.transfer.etcd_side import EtcdSide
+    from kvstore.move.assent_side import AssentSide
+    from kvstore.move.etcd_side import EtcdSide
 
 _SHOWN: Final = 3  # keys in a message
 _GIVE_UP: Final = "--replace gives that up, and also deletes all keys that etcd does not have"
@@ -135,7 +135,7 @@ class OwnWrites:
             return []
         keys = f", with {self._left_out_keys}" if self._left_out_keys else ""
         return [
-            f"left out {output.counted(len(leases), 'lease')} that may have ended here since the move was "
+            f"left out {counted(len(leases), 'lease')} that may have ended here since the move was "
             f"finished: {stages.some_leases(leases)}{keys}"
         ]
 
@@ -217,4 +217,4 @@ def some_keys(keys: Iterable[bytes]) -> str:
     rest = iter(keys)
     names = ", ".join(map(shown, islice(rest, _SHOWN)))
     more = sum(1 for _ in rest)
-    return f"{names} and {output.counted(more, 'more key')}" if more else names
+    return f"{names} and {counted(more, 'more key')}" if more else names

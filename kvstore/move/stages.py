@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from kvstore.backup.misfits import lease_name
-from kvstore.cli.transfer.mirror import Side, is_parking
+from kvstore.move.mirror import Side, is_parking
 
 PREPARED: Final = "prepared"  # no run has granted leases
 COPYING: Final = "copying"  # a last run has begun, and has not found the stores equal

@@ -8,14 +8,13 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Final, TypeVar
 
-from kvstore.cli import output
-from kvstore.cli.transfer.comparison import Row
-from kvstore.cli.transfer.mirror import KeyLost, Put, chunks
 from kvstore.client import AsyncClient, Client, KeyValue, Operation
 from kvstore.client.history.stamps import stamps_steps
 from kvstore.client.history_results import Stamp
 from kvstore.client.ops.leases import ownerless_grant_steps
 from kvstore.errors import BadRequest, Compacted, KeyNotFound, LeaseExists, LeaseNotFound, UpgradeNeeded
+from kvstore.move.comparison import Row
+from kvstore.move.mirror import KeyLost, Put, chunks
 from kvstore.protocol_codes import MAX_KEEPALIVES, MAX_MESSAGE_BYTES, MAX_PUT_BYTES
 
 ALL: Final = b"\x00", b"\x00"  # the range of all keys
@@ -44,8 +43,10 @@ class AssentSide:
         *,
         hides_alarms: bool = False,
         is_user: bool = False,
+        say: Callable[[str], None] = lambda text: None,
     ) -> None:
         """`is_user`: the client has a key, and not root's."""
+        self._say = say
         self._is_user = is_user
         self.client = client
         self._connect = connect
@@ -187,7 +188,7 @@ class AssentSide:
                 return
             except BadRequest:
                 self._is_user = False
-                output.say(_OWNED)
+                self._say(_OWNED)
         self._for_each(lambda client, lease: client.grant_lease(ttls[lease], id=lease), ttls)
 
     def renew(self, leases: Sequence[int]) -> bool:

@@ -12,16 +12,16 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from kvstore.backup.misfits import key_misfits, lease_count_misfits, lease_misfits, lease_name, quoted
-from kvstore.cli.exit_codes import NotOurs
-from kvstore.cli.transfer.etcd_gateway import EtcdFailed, Gateway
-from kvstore.cli.transfer.mirror import trial_lease
 from kvstore.errors import AssentError, PermissionDenied, TooLarge
+from kvstore.move.errors import NotOurs
+from kvstore.move.etcd_gateway import EtcdFailed, Gateway
+from kvstore.move.mirror import trial_lease
 from kvstore.protocol.key_paths import below, normal_path
 
 if TYPE_CHECKING:
-    from kvstore.cli.transfer.assent_side import AssentSide
-    from kvstore.cli.transfer.comparison import Comparison
-    from kvstore.cli.transfer.etcd_side import EtcdSide
+    from kvstore.move.assent_side import AssentSide
+    from kvstore.move.comparison import Comparison
+    from kvstore.move.etcd_side import EtcdSide
 
 _MAX_NAMED: Final = 50
 

@@ -20,9 +20,9 @@ from itertools import groupby, islice, pairwise, repeat
 from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from kvstore.cli import output
-from kvstore.cli.transfer.comparison import Comparison, Row, Wanted
 from kvstore.errors import AssentError
+from kvstore.move.comparison import Comparison, Row, Wanted
+from kvstore.plural import counted
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS
 
 ROUNDS: Final = 3  # one to copy, one for what happened meanwhile, and one for the proof
@@ -153,7 +153,7 @@ class Mirror:
     def _counted(self, side: Side, likely: Iterable[tuple[bytes, int]]) -> Iterator[Row]:
         for number, row in enumerate(side.rows(likely)):
             if not number % 1000:
-                self._tell(f"comparing: {output.counted(number, 'key')} of {side.name}")
+                self._tell(f"comparing: {counted(number, 'key')} of {side.name}")
             yield row
 
     def copy_keys(self) -> bool:
@@ -228,7 +228,7 @@ class Mirror:
             self._target.delete(batch)
             self._target_revision += 1
             count += len(batch)
-            self._tell(f"deleting: {output.counted(count, 'key')}")
+            self._tell(f"deleting: {counted(count, 'key')}")
         return count
 
     def _write(self, batch: list[Wanted]) -> None:
@@ -241,7 +241,7 @@ class Mirror:
         self._target.write(revisions)
         self.found.note_written(leases.items())
         self.done.put += len(values)
-        self._tell(f"writing: {self.done.put} of at most {output.counted(self.done.keys, 'key')}")
+        self._tell(f"writing: {self.done.put} of at most {counted(self.done.keys, 'key')}")
 
     def _copy_leases(self) -> bool:
         """Grants each lease with its full TTL, and attaches its keys. Returns False if a key was lost."""
@@ -349,10 +349,10 @@ def chunks(items: Iterable[Item]) -> Iterator[list[Item]]:
     return iter(lambda: list(islice(rest, _CHUNK_CALLS)), [])
 
 
-def warn_of_ended(count: int, source: str) -> None:
+def warn_of_ended(count: int, source: str, warn: Callable[[str], None]) -> None:
     if count:
-        output.warn(
-            f"{output.counted(count, 'lease')} ended in {source} during this run, so neither they nor their "
+        warn(
+            f"{counted(count, 'lease')} ended in {source} during this run, so neither they nor their "
             "keys were copied. Their owners must register again"
         )
 

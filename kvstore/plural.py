@@ -1,0 +1,8 @@
+"""Counts in messages."""
+
+from __future__ import annotations
+
+
+def counted(count: int, noun: str) -> str:
+    """A number with its noun, as in "1 lease" and "2 leases"."""
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
