@@ -3,8 +3,11 @@ there."""
 
 from __future__ import annotations
 
+import os
 import socket
+import sys
 import time
+from pathlib import Path
 
 import pytest
 import zmq
@@ -145,8 +148,23 @@ def test_a_request_beyond_the_limit_is_not_read(world: World) -> None:
     service.system.close()
 
 
-def test_one_client_cannot_starve_another(world: World) -> None:
-    """One turn takes a bounded part of a port."""
+def test_one_client_cannot_starve_another(sockets: SocketWorld) -> None:
+    service = Service(sockets, TransportLimits(drain_frames=2))
+    busy, other = (sockets.client(service.client_endpoint) for _ in range(2))
+    other.send(b"connected")
+    service.await_frames(1)
+    for _ in range(900):
+        busy.send(b"busy")
+    service.await_frames(2)
+    other.send(b"other")
+    while b"other" not in service.actor.payloads():
+        time.sleep(0.02)  # so that the queue outlasts the frame's way, also on a busy machine
+        service.system.turn(0.01)
+        assert service.actor.payloads().count(b"busy") < 900, "it has waited for the busy client's queue"
+    service.system.close()
+
+
+def test_a_turn_takes_a_bounded_part_of_a_port(world: World) -> None:
     service = Service(world, TransportLimits(drain_frames=10))
     busy = world.client(service.client_endpoint)
     for number in range(100):
@@ -213,12 +231,17 @@ def test_of_a_crowd_as_many_are_let_in_as_there_are_places(sockets: SocketWorld)
     service.system.close()
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows the length of a listener's queue")
 def test_a_crowd_that_comes_at_once_finds_room(sockets: SocketWorld) -> None:
     """Otherwise those beyond the queue's end wait for seconds."""
     service = Service(sockets)
     service.system.open_peer_port(ANY)
-    listeners = [port.socket for port in service.transport._ports.values()]
-    assert [listener.get(zmq.BACKLOG) for listener in listeners] == [4096] * 3
+    places = []
+    for port in service.transport._ports.values():
+        with socket.socket(fileno=os.dup(port.socket.get(zmq.USE_FD))) as listener:
+            info = listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 32)
+        places.append(int.from_bytes(info[28:], sys.byteorder))  # tcpi_sacked
+    assert places == [min(4096, int(Path("/proc/sys/net/core/somaxconn").read_text()))] * 3
 
 
 def test_of_refused_connections_only_some_keep_a_descriptor(sockets: SocketWorld) -> None:
