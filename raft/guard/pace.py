@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-# Each kind of work gets one part in so many of the time. Together that is less than a twentieth.
+# Each kind of work may take 1 / factor of the time. Together that is less than a twentieth.
 SNAPSHOT_FACTOR: Final = 50
 COMPARISON_FACTOR: Final = 50
 JOURNAL_FACTOR: Final = 400

@@ -35,20 +35,21 @@ class Mutant(NamedTuple):
 
 
 def mutants_of(tree: Path, file: str) -> Iterator[Mutant]:
-    """All that Cosmic Ray offers, except those in type annotations."""
+    """All that Cosmic Ray offers, except those in type annotations and of the star before keyword arguments."""
     text = (tree / file).read_text(encoding="utf-8")
     annotations = [
         ((found.lineno, found.col_offset), (found.end_lineno, found.end_col_offset))
         for node in ast.walk(ast.parse(text))
         if (found := getattr(node, "annotation", None) or getattr(node, "returns", None))
     ]
-    nodes = list(ast_nodes(get_ast(text)))
+    nodes, lines = list(ast_nodes(get_ast(text))), text.splitlines()
     for name in operator_names():
         if not get_operator(name).arguments():  # the others need a person's choice
             operator = get_operator(name)()
             places = [start for node in nodes for start, _ in operator.mutation_positions(node)]
             for occurrence, place in enumerate(places):
-                if not any(start <= place < end for start, end in annotations):
+                is_star = lines[place[0] - 1].startswith("*,", place[1])
+                if not is_star and not any(start <= place < end for start, end in annotations):
                     yield Mutant(file, *place, name, occurrence)
 
 

@@ -19,7 +19,7 @@ _SESSIONS = f"{_in('raft/applier', 'sessions')} {_in('raft/proposer', 'forwardin
 _OBJECTS = f"{_in('golden', 'replicated')} {_in('raft/replicated', 'objects')}"
 _LEADING = _in("raft/core", "replication commit flow_control proposals reads snapshot_sending progress")
 _GUARD = (
-    _in("raft/guard", "pace journal starts child"),
+    _in("raft/guard", "parts pace journal starts child"),
     _in("raft/guard", "releases shortage unchanged habits"),
 )
 
