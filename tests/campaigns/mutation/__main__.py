@@ -35,7 +35,7 @@ class Mutant(NamedTuple):
 
 
 def mutants_of(tree: Path, file: str) -> Iterator[Mutant]:
-    """All that Cosmic Ray offers, except those in type annotations and of the star before keyword arguments."""
+    """All that Cosmic Ray offers, except in type annotations and at the star before keyword arguments."""
     text = (tree / file).read_text(encoding="utf-8")
     annotations = [
         ((found.lineno, found.col_offset), (found.end_lineno, found.end_col_offset))

@@ -2,12 +2,13 @@
 
 import threading
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import psutil
 import pytest
 
 from raft import Replicated, Unstorable, command
+from raft.applier.replica_applier import ReplicaApplier
 from raft.fence_mark import MemoryFence
 from raft.guard.account import Account, account_of
 from raft.guard.applier import SYNC_SECONDS
@@ -21,6 +22,7 @@ from raft.guard.probation import Probation
 from raft.guard.record import Fingerprint, Record
 from raft.guard.replication import SnapshotWish
 from raft.guard.starting_point import StartingPoint
+from raft.guard.states import State
 from tests.raft.guard.world import World
 
 PLACES = frozenset({"count"})
@@ -157,3 +159,14 @@ def test_a_confirmation_frees_the_snapshots_before_the_confirmed_one(world):
     free = replication._snapshot_manager.free_kept = Mock()
     replication._note_wish(SnapshotWish(False, False, 25))
     assert free.called and replication._kept() == {20, 30}
+
+
+def test_a_replica_opens_no_session_while_it_waits_for_the_records_of_its_peers(tmp_path):
+    """Its commands would be applied by the others, though it may yet refuse them as not applied."""
+    with World(tmp_path, Counter) as world:
+        world.at("n1").add()
+        world.restart("n1")
+        applier = actor(world, "applier")
+        with patch.object(ReplicaApplier, "_follow_session") as follow:
+            applier._follow_session()
+        assert applier._state is State.ASKING and not follow.called
