@@ -53,6 +53,19 @@ def password_of(own, user):
     return base64.b64decode(own.get(f"secret assent-user-{user}")["data"]["password"]).decode()
 
 
+def check_rules(rules, job):
+    """Checks that the chart adds only its selectors and its namespace to the plain rules."""
+    [group], [plain] = (rules["groups"], yaml.safe_load(manifests.RULES.read_text())["groups"])
+    assert job == "values/assent"
+    for rule, source in zip(group["rules"], plain["rules"], strict=True):
+        assert rule["labels"] == source["labels"] | {"namespace": "values"}
+        for selector in re.findall(r"\b(?:up\b|assent_\w+|process_\w+)(\{.*?\})?", rule["expr"]):
+            assert f'job="{job}"' in selector or 'namespace=~"values|"' in selector, rule
+        bare = {re.sub(r'(job|namespace)=~?".*?",?|[{}]', "", each["expr"]) for each in (rule, source)}
+        assert len(bare) == 1, bare
+    return f"{len(group['rules'])} rules name and select their release"
+
+
 def values(own):
     def the_plain_manifests_are_those_of_the_chart():
         own.run("helm lint --strict deploy/helm")
@@ -93,18 +106,7 @@ def values(own):
         text = own.run("helm template assent deploy/helm --set prometheus.monitor=true,prometheus.rules=true")
         made = {each["kind"]: each["spec"] for each in yaml.safe_load_all(text) if "spec" in each}
         job = made["PodMonitor"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
-        [group], [plain] = (
-            made["PrometheusRule"]["groups"],
-            yaml.safe_load(manifests.RULES.read_text())["groups"],
-        )
-        assert job == "values/assent"
-        for rule, source in zip(group["rules"], plain["rules"], strict=True):
-            assert rule["labels"] == source["labels"] | {"namespace": "values"}
-            for selector in re.findall(r"\b(?:up\b|assent_\w+|process_\w+)(\{.*?\})?", rule["expr"]):
-                assert f'job="{job}"' in selector or 'namespace=~"values|"' in selector, rule
-            bare = {re.sub(r'(job|namespace)=~?".*?",?|[{}]', "", each["expr"]) for each in (rule, source)}
-            assert len(bare) == 1, bare
-        return f"{len(group['rules'])} rules name and select their release"
+        return check_rules(made["PrometheusRule"], job)
 
     def a_missing_secret_is_not_made_up():
         told = own.refusal("helm install assent deploy/helm --set existingSecret=mistyped")
