@@ -78,7 +78,7 @@ def test_the_archiver_of_systemd(key, tmp_path):
     unit = (ROOT / "deploy/systemd/assent-archive.service").read_text(encoding="utf-8")
     assert "\nARCHIVE=" in (ROOT / "deploy/systemd/archive.env").read_text(encoding="utf-8")
     [command] = re.findall(r"^ExecStart=\S+ (.+)$", unit, re.MULTILINE)
-    command = command.replace("/etc/assent", str(key.parent))
+    command = command.replace("${CREDENTIALS_DIRECTORY}", str(key.parent))
     saves_an_archive(shlex.split(command.replace("${ARCHIVE}", str(tmp_path))), {}, tmp_path)
 
 
