@@ -15,9 +15,11 @@ import zmq
 import zmq.asyncio
 
 from kvstore.client import KeyValue
-from kvstore.errors import MaybeApplied, NotApplied
+from kvstore.errors import NoLeader, OutcomeUnknown, SpaceExceeded, Unreachable
 from tests.lab.faces import TIMEOUT_SECONDS
 from tests.lab.workers import Writer
+
+FINAL = {"outcome_unknown": OutcomeUnknown, "space_exceeded": SpaceExceeded}  # any other is a defect
 
 
 class JsonFace:
@@ -51,13 +53,14 @@ class JsonFace:
             await self._random.choice(self._sockets).send(text.encode(), zmq.DONTWAIT)
             answer = await asyncio.wait_for(waiting, TIMEOUT_SECONDS)
         except zmq.Again:
-            raise NotApplied("not connected") from None
+            raise Unreachable("not connected") from None
         except TimeoutError:
-            raise MaybeApplied("no answer") from None
+            raise OutcomeUnknown("no answer") from None
         if answer["ok"]:
             return answer
-        assert answer["retry"] or answer["error"] in ("outcome_unknown", "space_exceeded"), answer
-        raise (MaybeApplied if answer["error"] == "outcome_unknown" else NotApplied)(answer["message"])
+        if answer["retry"]:
+            raise (NoLeader if answer["error"] == "no_leader" else Unreachable)(answer["message"])
+        raise FINAL[answer["error"]](answer["message"])
 
     async def ask(self, call):
         return await call(self)
