@@ -158,7 +158,9 @@ class Member:
         if not leading.has_seeds or leading.no_repair:
             return False
         able = {each for each in now.learners & heard.keys() if is_auto(now.addresses.get(each, ""))}
-        return name in chosen_voters(now, able, wanted_voters(now.addresses, now.voters), seeds)
+        wanted = wanted_voters(now.addresses, now.voters)
+        # The leader may have other seeds. With no vote free, a wrong guess would keep this node unready.
+        return name in chosen_voters(now, able, wanted, now.voters if len(now.voters) == wanted else seeds)
 
     def heard_of_cluster(self) -> list[Hello]:
         """What the nodes with data of this cluster have said, whatever their data directories."""
