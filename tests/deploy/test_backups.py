@@ -52,6 +52,11 @@ def test_the_service_of_systemd(key: Path, tmp_path: Path) -> None:
     saves_a_backup(words, {"TMPDIR": str(tmp_path)}, tmp_path)
 
 
+def test_the_service_reads_the_key_file_itself_and_keeps_the_credential_for_drop_ins() -> None:
+    assert re.findall(r"^ExecStart=.* --keys (\S+)", UNIT, re.MULTILINE) == ["/etc/assent/backup.key"]
+    assert "LoadCredential=backup.key:/etc/assent/backup.key" in UNIT.splitlines()
+
+
 def variables_of(container, places):
     """The key file has the endpoints of this test."""
     own = [each for each in container["env"] if each["name"] not in ("NAMESPACE", "ASSENT_ENDPOINTS")]
