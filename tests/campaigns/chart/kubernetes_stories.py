@@ -343,16 +343,10 @@ def small(own):
         own.await_voters(1)
         return own.check_writes()
 
-    def and_back_to_3():
-        own.run(f"{UPGRADE} --set voters=3 --force-conflicts")
-        own.await_voters(3)
-        return own.check_writes()
-
     yield own_keys_and_no_volumes
     yield from_1_to_5_voters_and_a_rollback_to_3
     yield each_node_loses_its_data_in_an_upgrade
     yield from_3_voters_to_1_by_hand
-    yield and_back_to_3
 
 
 def dependency(own):

@@ -154,6 +154,16 @@ def growth(own):
             own.pod(name).renew_secrets()
         return read_without_the_first_pod()
 
+    def it_grows_again_after_shrinking_by_hand():
+        own.assent("cluster voters 1")
+        wait_long_for("one voter", lambda: own.assent("status").count("voter") == 1)
+        own.run("kubectl scale statefulset assent --replicas 1")
+        for voters, flag in ((1, ""), (3, "--force-conflicts")):
+            own.run(f"{UPGRADE} --set voters={voters} {flag}")
+            own.await_voters(voters)
+        return own.check_writes()
+
     yield the_first_key_files_lead_to_later_pods
     yield the_chart_works_with_the_last_image
     yield the_key_files_of_the_last_release_are_renewed
+    yield it_grows_again_after_shrinking_by_hand
