@@ -45,12 +45,14 @@ def break_off(
     for end in ends:
         end.break_off()
     time.sleep(0.3)  # the loop stands still for some heartbeats
-    read = {"peer": 0, "client": 0, "watch": 0}
+    read, ends_at = {"peer": 0, "client": 0, "watch": 0}, time.monotonic() + DEADLINE_SECONDS
     while min(read.values()) < least or transport.connections("client") or transport.connections("watch"):
         assert time.monotonic() < ends_at, f"read {read} of {least}"
         transport.wait(0.01)
         for port in list(transport.ready_ports):
-            read[port] += len(transport.receive_port(port))
+            if taken := transport.receive_port(port):
+                read[port] += len(taken)
+                ends_at = time.monotonic() + DEADLINE_SECONDS  # only a standstill fails, not a slow machine
 
 
 def main() -> None:

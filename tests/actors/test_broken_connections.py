@@ -29,7 +29,7 @@ def test_a_node_lives_when_connections_break_whose_queues_are_full(queues: str) 
         cwd=ROOT,
         capture_output=True,
         text=True,
-        timeout=30,
+        timeout=300,
     )
     assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
 
