@@ -16,6 +16,7 @@ from kvstore.etcd.services.table import BY_PATH
 from tests.kvstore.client.fake_server import FakeCluster
 
 WAIT_SECONDS = 10.0
+HANG_SECONDS = 600.0  # some scenarios trace each allocation, which takes over a minute on a slow machine
 CLUSTER_ID = 0xC1
 
 
@@ -99,7 +100,7 @@ class CalledProxy:
 
 def with_proxy(scenario: Callable[[CalledProxy], Awaitable[None]], nodes: int = 1) -> None:
     async def main() -> None:
-        async with asyncio.timeout(60), AsyncClient(cluster.endpoints) as client:
+        async with asyncio.timeout(HANG_SECONDS), AsyncClient(cluster.endpoints) as client:
             proxy = Proxy(client)
             await proxy.start()
             try:
