@@ -64,7 +64,7 @@ REMEDIES: Final = {
     ),
     "displaced": Remedy(
         "bad",
-        "{subject} has founded a second cluster",
+        "{subject} has bootstrapped a second cluster",
         "Check that the right disk is mounted. If that is lost, run this at the other "
         "members, and {subject} moves its present data to the folder `aside`:",
         "assent member replace {subject}",
@@ -141,8 +141,8 @@ REMEDIES: Final = {
     "node_waits": Remedy(
         "warning",
         "{subject} waits for a place in the cluster",
-        "It founds a cluster or gets its place by itself, once the reason is gone. This shows the reasons of "
-        "all nodes:",
+        "It bootstraps a cluster or gets its place by itself, once the reason is gone. This shows the "
+        "reasons of all nodes:",
         "assent status",
         alarm_after_seconds=10.0,
     ),
@@ -216,7 +216,7 @@ REMEDIES: Final = {
     ),
     "founders_few": Remedy(
         "warning",
-        "The founders of {subject} could found a second cluster",
+        "The founders of {subject} could bootstrap a second cluster",
         "If {subject} has --cluster, restart it with --join and the client endpoints of the other members in "
         "its place. With seeds, name more than half of the voters in --founders, or in --seeds if you give "
         "no --founders. Give all nodes the same list, and restart them one by one. With the Helm chart, only "
