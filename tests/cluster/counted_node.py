@@ -19,6 +19,7 @@ from pathlib import Path
 
 from actors.system import System
 from kvstore.cli import main
+from raft.applier import long_queries
 from tests.harness.counted_calls import calls_of
 
 CALLS, BYTES = "calls", "bytes"
@@ -71,5 +72,7 @@ def count_runs(path: Path) -> None:
 
 
 if __name__ == "__main__":
+    # Counting makes a step of milliseconds take seconds, so a long read could miss its deadline forever.
+    long_queries.LONGEST_WORK_SECONDS = float("inf")
     count_runs(runs_file(Path(sys.argv[sys.argv.index("--data-dir") + 1])))
     main()

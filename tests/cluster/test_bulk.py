@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from kvstore import protocol
 from kvstore.client import Client, Operation
 from kvstore.protocol import MAX_DELETE_KEYS
 from tests.cluster.counted_node import BYTES, CALLS, largest_run
@@ -85,9 +86,11 @@ def history(endpoint: str, prefix: str, revision: int, count: int) -> None:
             seen += len(batch.events)
 
 
-def test_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path) -> None:
+def test_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path, monkeypatch) -> None:
     """Snapshots, deletes, their history for many watchers who come back, and a compaction, in a state of some
     hundred megabytes, while others write: no run of an actor does much, so no heartbeat waits long."""
+    # A watcher would take a node that counts for dead, and begin its page again at another.
+    monkeypatch.setattr(protocol, "WATCH_SILENCE_SECONDS", HANG_SECONDS)
     with (
         CountedCluster(tmp_path, arguments=ARGUMENTS) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
