@@ -103,7 +103,7 @@ class Replies:
     def _admit_large(self, frame: PendingFrame, first: int, count: int, size_bytes: int) -> bool:
         """Sends a refusal in place of a large answer for which there is no room."""
         unread, now, text = self.unread, self._host.now(), UNCONFIRMED
-        if not frame.is_write and not self._overview.sources.has_memory_for(size_bytes):
+        if not frame.is_write and not self._overview.sources.has_memory_for(size_bytes, 0):
             self._counters["refused_overloaded"] += count
             self.send_refusal(frame.connection, first, count, NO_MEMORY, frame.kind)
             return False

@@ -11,8 +11,10 @@ from kvstore import protocol
 from kvstore.gateway import pending_requests
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.connections import CLIENT_PORT, Forwarded, Returned
+from kvstore.gateway.json import operations
 from kvstore.gateway.json.answers import TURN_BYTES
 from kvstore.gateway.refusals import refusal_of_routing_id
+from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES
 from kvstore.node.node_without_cluster import WaitingActor
 from kvstore.protocol_codes import USER_TAG
 from raft.actor_messages import Applied, Propose, Read, RoleChanged
@@ -32,7 +34,10 @@ class Desk(Node):
 
     def send(self, op="put", client=1, **fields):
         payload = json.dumps({"op": op, "key": "k", **({"value": "v"} if op == "put" else {}), **fields})
-        self.gateway.receive_frames(CLIENT_PORT, [(WEB.to_bytes(8) + client.to_bytes(8), payload.encode())])
+        self.send_frame(payload.encode(), client)
+
+    def send_frame(self, payload, client=1):
+        self.gateway.receive_frames(CLIENT_PORT, [(WEB.to_bytes(8) + client.to_bytes(8), payload)])
         self.around.end_turn()
 
     def read(self, result, **fields):
@@ -144,6 +149,45 @@ def test_long_answers_count_until_they_have_left_the_queue():
     queue.clear()
     desk.read(ZEROS)
     assert desk.ends() == [] and len(queue) == 1
+
+
+@pytest.mark.parametrize(("free_mib", "second"), [(47, "overloaded"), (48, "ok")])
+def test_a_large_answer_waits_behind_another_only_with_memory_to_spare(free_mib, second):
+    desk = Desk()
+    desk.gateway._overview.sources.has_memory_for = lambda _, floor_bytes=0: free_mib << 20 >= floor_bytes
+    for number, size_bytes in enumerate([2 * TURN_BYTES, 3000, LARGE_REPLY_BYTES]):
+        desk.read(msgpack.packb([0, 2, 1, False, [[b"k", bytes(size_bytes), 2, 2, 1, 0]]]), id=number)
+    assert dict(desk.ends()) == {0: "ok", 1: "ok", 2: second}
+
+
+def test_a_request_that_does_not_fit_into_memory_is_refused(monkeypatch):
+    def parse(payload):
+        raise MemoryError
+
+    monkeypatch.setattr(operations, "parse", parse)
+    desk = Desk()
+    desk.send()
+    assert desk.ends() == [(None, "overloaded")]
+
+
+def test_an_oversized_request_that_fits_into_memory_is_refused_for_good():
+    desk = Desk()
+    desk.send(value="😀" + "v" * protocol.MAX_BODY_BYTES, id=1)
+    assert desk.ends() == [(1, "too_large")]
+
+
+@pytest.mark.parametrize("frame", [b' [["op","get"],["key","k"]]', b'"{}"', b"\xef\xbb\xbf{}"])
+def test_a_frame_that_is_nearly_a_request_gets_its_error_in_json(frame):
+    desk = Desk()
+    desk.send_frame(frame)
+    assert desk.ends() == [(None, "bad_request")]
+
+
+@pytest.mark.parametrize("frame", [b"\x01[]", b"\xef{}"])
+def test_any_other_unreadable_frame_gets_a_binary_refusal(frame):
+    desk = Desk()
+    desk.send_frame(frame)
+    assert desk.answers() == [protocol.BAD_FRAME]
 
 
 def test_mistakes_show_in_the_metrics():
