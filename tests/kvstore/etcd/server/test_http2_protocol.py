@@ -100,6 +100,30 @@ def test_a_refusal_has_a_code_and_a_text(path, request_, headers, refusal):
     with_served(scenario)
 
 
+def test_the_deadline_of_a_stream_logs_no_error(caplog):
+    async def scenario(served: Served) -> None:
+        client = await served.connect()
+        answer = await client.end_of(client.begin("/test.KV/Talk", grpc_timeout="1m"))
+        assert answer.refusal == (4, "context deadline exceeded")
+
+    with_served(scenario)
+    assert "event=call_failed" not in caplog.text
+
+
+def test_a_defect_in_a_stream_is_logged_even_if_it_is_a_timeout(caplog):
+    async def converse(*_):
+        raise TimeoutError("a defect")
+
+    async def scenario(served: Served) -> None:
+        served.desk.converse = converse
+        client = await served.connect()
+        answer = await client.end_of(client.begin("/test.KV/Talk", grpc_timeout="1H"))
+        assert answer.refusal == (2, "etcdserver: a defect")
+
+    with_served(scenario)
+    assert "event=call_failed" in caplog.text
+
+
 def test_messages_may_be_compressed():
     async def scenario(served: Served) -> None:
         client = await served.connect()
