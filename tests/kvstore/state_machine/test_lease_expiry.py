@@ -11,6 +11,7 @@ import pytest
 from kvstore import protocol
 from kvstore.protocol import leases as bodies
 from kvstore.state_machine import lease_expiry
+from kvstore.state_machine.compaction_policy import MANY_DELETED, Compactor, HistoryPolicy, KeptHistory
 from kvstore.state_machine.lease_clock import GRACE_MS, TICK_SECONDS
 from kvstore.state_machine.lease_expiry import (
     GRAIN_SECONDS,
@@ -318,7 +319,8 @@ def test_a_household_hears_when_it_leads_and_those_hear_of_it_who_count_time() -
             return [b"compact"]
 
     cluster.keepers[0].was_applied([(1, 5.0)])
-    household = Household(cluster.keepers[0], Wishing())
+    compactor = Compactor(HistoryPolicy(), cluster.log.machine.kept_history)
+    household = Household(cluster.keepers[0], compactor, Wishing())
     assert isinstance(household, Housekeeper)
     housekeeping = Housekeeping(household)
     housekeeping.lead(True)
@@ -335,6 +337,20 @@ def test_a_household_hears_when_it_leads_and_those_hear_of_it_who_count_time() -
     housekeeping.note_arrivals([(3, 5.5)])
     assert housekeeping.due_at() == -inf
     assert housekeeping.due(5.5)[0] == bodies.tick_body(began_ms + 250, 2)
+
+
+@pytest.mark.parametrize(("as_follower", "as_leader"), [(MANY_DELETED, 0), (0, MANY_DELETED)])
+def test_a_new_leader_drops_history_only_for_the_deletes_of_its_own_term(as_follower, as_leader):
+    deleted = 0
+    compactor = Compactor(HistoryPolicy(), lambda: KeptHistory(10, 1, 0, False, deleted=deleted))
+    household = Household(Cluster().keepers[0], compactor)
+    assert compactor.due_commands(0) == []  # in an earlier term
+    deleted += as_follower
+    compactor.full_nodes = lambda: ["n1"]
+    household.begin_leading()
+    assert compactor.due_commands(1) == []
+    deleted += as_leader
+    assert compactor.due_commands(2) == ([protocol.compact_body(0, 0, 0, 9)] if as_leader else [])
 
 
 # ---------------------------------------------------------------- whole nodes
