@@ -56,6 +56,8 @@ class Handler(BaseHTTPRequestHandler):
             self.answer(206, objects[key][first : last + 1])
         elif key in objects:
             self.answer(200, objects[key])
+        elif self.server.version and any(name.startswith(f"{key}/") for name in list(objects)):
+            self.answer(200)  # as versioned SeaweedFS does for a path
         else:
             self.refuse(404, "NoSuchKey")
 
@@ -90,6 +92,8 @@ class Handler(BaseHTTPRequestHandler):
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("ETag", '"0"')
+        if self.server.version:
+            self.send_header("x-amz-version-id", self.server.version)
         self.end_headers()
         if self.command != "HEAD":
             self.wfile.write(body)
@@ -107,10 +111,11 @@ class Server(ThreadingHTTPServer):
 
 
 @contextmanager
-def small_s3(refusal=of_strangers, objects=None):
+def small_s3(refusal=of_strangers, objects=None, version=""):
     """Yields the variables that lead to the server, and its objects. `refusal` may give an error."""
     with Server(("127.0.0.1", 0), Handler) as server:
         server.objects, server.refusal = {} if objects is None else objects, refusal
+        server.version = version  # of every object; empty without versioning
         thread = threading.Thread(target=server.serve_forever, args=[0.05])
         thread.start()
         try:

@@ -12,11 +12,13 @@ import pytest
 from kvstore.archive import bucket as bucket_module
 from kvstore.archive.bucket import Bucket
 from kvstore.archive.catalog import Base, LogFile, Mark
+from kvstore.archive.encrypted_storage import EncryptedStorage
 from kvstore.archive.errors import ArchiveUnavailable
 from kvstore.archive.lineage import Lineage
 from kvstore.archive.owner import Owner, Record, write_record
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import archive_at, fill, scratch_file, upload_checked
+from kvstore.backup.encryption import EncryptionKey
 from kvstore.node import restore_source
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
@@ -34,8 +36,8 @@ def serve(monkeypatch):
     """Starts a server, to which alone the environment leads. Returns its objects."""
     with ExitStack() as stack:
 
-        def serve(refusal=of_strangers, objects=None):
-            variables, objects = stack.enter_context(small_s3(refusal, objects))
+        def serve(refusal=of_strangers, objects=None, version=""):
+            variables, objects = stack.enter_context(small_s3(refusal, objects, version))
             for name in [name for name in os.environ if name.startswith("AWS_")]:
                 monkeypatch.delenv(name)
             for name, value in variables.items():
@@ -113,6 +115,26 @@ def test_renewed_credentials_are_read(serve, tmp_path, monkeypatch):
 def test_rights_for_one_path_are_enough_to_find_an_archive(serve):
     serve(lambda verb, key, signed: None if key.startswith("assent/") else (403, "AccessDenied"))
     assert archive_at(ADDRESS).sizes() == {}
+
+
+def test_a_path_that_looks_like_an_empty_object_is_an_archive(serve):
+    serve(objects={"assent/archive.json": b"{}"}, version="1")
+    assert archive_at(ADDRESS) is not None
+    assert Bucket(f"s3://{BUCKET}").has("assent")  # so `snapshot save` does not cover the archive
+
+
+@pytest.mark.parametrize("objects", [{"assent": b""}, {"assent": b"backup", "assent/other": b"x"}])
+def test_a_real_object_is_a_single_backup(serve, objects):
+    serve(objects=objects, version="1")
+    assert archive_at(ADDRESS) is None
+
+
+@pytest.mark.parametrize(("version", "keeps"), [("1", True), ("null", False), ("", False)])
+def test_a_write_tells_whether_the_bucket_keeps_versions(serve, version, keeps):
+    serve(version=version)
+    storage = EncryptedStorage(Bucket(ADDRESS), EncryptionKey(bytes(32)))
+    storage.write("heartbeat", b"x")
+    assert storage.keeps_versions is keeps
 
 
 def test_a_server_with_habits_of_its_own(serve, monkeypatch):

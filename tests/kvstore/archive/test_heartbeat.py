@@ -2,12 +2,15 @@
 
 import pytest
 
+from kvstore.archive import service
 from kvstore.archive.heartbeat import COPY_SECONDS, Heartbeats, NotYet
 from kvstore.archive.lineage import Lineage
 from kvstore.archive.storage import Directory
+from kvstore.archive.succession import ClusterFolder
 from kvstore.node.restore_source import read_source
 from kvstore.node.source_watch import Known, Predecessor, fault_of
 from tests.kvstore.archive.successors import Cluster, founded
+from tests.kvstore.archive.world import World
 
 
 class Pair:
@@ -49,6 +52,47 @@ def test_any_heartbeat_must_stand_still_for_twenty_seconds(pair, content):
     assert [pair.after(0), pair.after(19)] == ["waits", "waits"]
     pair.root.write("heartbeat", content)
     assert [pair.after(5), pair.after(19), pair.after(1)] == ["alive", "alive", "taken"]
+
+
+def test_a_rising_log_is_a_sign_of_life(pair):
+    assert pair.after(0) == "waits"
+    pair.first.live(1)
+    assert [pair.after(20), pair.after(19)] == ["alive", "alive"]
+
+
+def test_a_listing_that_misses_the_last_log_file_once_is_no_sign_of_life(pair, tmp_path):
+    pair.first.work()
+    pair.first.archiver.catch_up()
+    last = max(pair.path.glob("changes-*"))
+    assert pair.after(0) == "waits"
+    hidden = last.rename(tmp_path / "hidden")
+    assert pair.after(5) == "waits"
+    hidden.rename(last)
+    assert [pair.after(5), pair.after(10)] == ["waits", "taken"]
+
+
+@pytest.mark.parametrize(
+    ("keeps_versions", "beats_once", "beats", "warnings"),
+    [(False, False, 3, 0), (True, False, 3, 1), (True, True, 1, 0)],
+)
+def test_versions_get_one_warning_or_one_beat(monkeypatch, keeps_versions, beats_once, beats, warnings):
+    world, written, has_stopped = World(), [], iter([False, False, False, True])
+    monkeypatch.setattr(service, "Feed", lambda *_: world)
+    running = service.Service(
+        (world, world),
+        ("n1",),
+        ClusterFolder(world.storage),
+        world.policy,
+        warn=world.warnings.append,
+        on_base=lambda _: None,
+        heartbeats=Heartbeats(),
+        beats_once=beats_once,
+    )
+    running.once()
+    world.storage.keeps_versions, world.storage.write = keeps_versions, lambda name, _: written.append(name)
+    running._is_serving, running._is_stopping.wait = lambda _: True, lambda _: next(has_stopped)
+    running._beat_on()
+    assert written == ["heartbeat"] * beats and str(world.warnings).count("--no-heartbeat") == warnings
 
 
 def test_an_archive_without_a_heartbeat_is_taken_at_once(pair):
