@@ -248,7 +248,7 @@ def version_line() -> str:
 @click.option(
     "--keys",
     "key_file",
-    type=click.Path(),  # so that shells complete it
+    type=click.Path(readable=False),  # shells complete a path; the command that reads the file checks it
     envvar=default_endpoints.KEYS_VARIABLE,
     show_envvar=True,
     metavar="FILE",

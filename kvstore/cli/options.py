@@ -9,7 +9,7 @@ import io
 import os
 import sys
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Protocol, TypeAlias
 
@@ -129,6 +129,22 @@ class Invocation:
             self._keys = read_client_keys(self.key_file)
         return self._keys
 
+    def read_keys_or(self, copy: str) -> str:
+        """Reads the first keys, from `copy` if the key file is unusable. Returns why it is, or nothing.
+
+        The copy may grow stale, so reread_keys() still looks only at the key file. Raises KeyFileUnusable.
+        """
+        from kvstore.key_files import KeyFileUnusable, read_client_keys
+
+        try:
+            self._keys = read_client_keys(self.key_file) if self.key_file else None
+        except KeyFileUnusable as error:
+            with suppress(KeyFileUnusable):
+                self._keys = read_client_keys(copy)
+                return str(error)
+            raise  # the user has to correct the key file, and not its copy
+        return ""
+
     def reread_keys(self) -> str:
         """Lets later clients use the key file as it is now. Returns why the former keys stay, or nothing."""
         from kvstore.key_files import KeyFileUnusable, read_client_keys
@@ -138,7 +154,8 @@ class Invocation:
             try:
                 self._keys = read_client_keys(self.key_file)
             except KeyFileUnusable as error:
-                return str(error)
+                is_copy = self._keys.path != os.path.abspath(self.key_file)
+                return "" if is_copy else str(error)  # read_keys_or() has given that reason
         return ""
 
     @property
