@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from kvstore import copyable_error, protocol
+from kvstore.protocol.endpoints import port_hint
 
 
 class AssentError(copyable_error.CopyableError):
@@ -422,7 +423,7 @@ class Unreachable(NotApplied):
 
     def __init__(self, endpoints: tuple[str, ...], reason: str | None = None) -> None:
         why = f": {reason}" if reason else ""
-        super().__init__(f"no node answered at {', '.join(endpoints)}{why}")
+        super().__init__(f"no node answered at {', '.join(endpoints)}{port_hint(*endpoints)}{why}")
         self.endpoints = endpoints
         self.reason = reason or ""
 

@@ -37,12 +37,18 @@ def with_scheme(text: str) -> str:
     return f"tcp://{text}" if text and "://" not in text else text
 
 
+def port_hint(*texts: str) -> str:
+    """Returns the end of an error's text, if one of these endpoints has etcd's port."""
+    has_it = any(text.rstrip("/").endswith(":2379") for text in texts)
+    return " (2379 is the port for etcd's clients; Assent's own usually connect to 7001)" if has_it else ""
+
+
 def parse_endpoint(text: str) -> Endpoint:
     """Raises ValueError, whose text says what is wrong and begins with a verb."""
     if text.startswith("ipc://"):
         return _parse_ipc(text)
     if not text.startswith("tcp://"):
-        raise ValueError("does not begin with tcp:// or ipc://")
+        raise ValueError(f"does not begin with tcp:// or ipc://{port_hint(text)}")
     match = _TCP.fullmatch(text)
     if match is None:
         raise ValueError(_why_not_tcp(text))

@@ -103,3 +103,11 @@ def test_every_error_can_be_imported_from_the_client(module: object) -> None:
     assert len(names) > 8
     assert [name for name in names if getattr(library, name, None) is not vars(module)[name]] == []
     assert set(names) <= {*library.__all__, "MalformedFrame"}
+
+
+@pytest.mark.parametrize(("port", "is_told"), [(2379, True), (12379, False)])
+def test_an_endpoint_with_the_port_of_etcd_is_told_ours(port: int, is_told: bool) -> None:
+    with pytest.raises(ValueError, match="tcp://") as raised:
+        Client(f"http://127.0.0.1:{port}/")
+    for error in (raised.value, errors.Unreachable((f"tcp://127.0.0.1:{port}",))):
+        assert ("7001" in str(error)) == is_told
