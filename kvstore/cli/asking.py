@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 YES = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 COUNTDOWN_SECONDS = 5
 _LOOKS_A_SECOND = 10
+_UNREAD = b"unread"  # stands for longer input, which also hides every answer behind it
 
 
 def has_terminal() -> bool:
@@ -39,6 +40,7 @@ def count_down() -> None:
         return
     output.flush()
     click.echo("Go on? To stop, type n and Enter, or Ctrl-C. Going on in ", nl=False, err=True)
+    has_told = False
     for looks in range(COUNTDOWN_SECONDS * _LOOKS_A_SECOND, 0, -1):
         if not looks % _LOOKS_A_SECOND:
             click.echo(f"{looks // _LOOKS_A_SECOND} ", nl=False, err=True)
@@ -49,6 +51,9 @@ def count_down() -> None:
         if answer in (b"", b"n", b"no"):
             output.say("nothing was changed")
             raise click.exceptions.Exit(exit_codes.GENERAL)
+        if answer and not has_told:
+            has_told = True
+            click.echo("(cannot read that answer: press Ctrl-C to stop) ", nl=False, err=True)
     click.echo(err=True)
 
 
@@ -63,7 +68,9 @@ def _typed_answer() -> bytes | None:
             if os.tcgetpgrp(terminal) != os.getpgrp():  # a read would stop a job in the background
                 return None
         waiting_bytes = int.from_bytes(fcntl.ioctl(terminal, termios.FIONREAD, bytes(4)), sys.byteorder)
-        if 0 < waiting_bytes <= len(b"yes\n") and (line := os.read(terminal, waiting_bytes)):
+        if waiting_bytes > len(b"yes\n"):
+            return _UNREAD
+        if waiting_bytes and (line := os.read(terminal, waiting_bytes)):
             return line.strip().lower()
     return None
 

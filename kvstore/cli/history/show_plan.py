@@ -55,7 +55,15 @@ def write_plan(plan: Plan, title: str, values: bool, *, has_force: bool = True) 
     if left_out:
         total += f"; {left_out} left out"
     codes = {each.code for each in plan.skipped if has_force or each.code != "changed_since"}
-    show.write(total + "".join(f" ({hint})" for code, hint in _HINTS.items() if code in codes))
+    hints = [_list_hint(plan), *(hint for code, hint in _HINTS.items() if code in codes)]
+    show.write(total + "".join(f" ({hint})" for hint in hints if hint))
+
+
+def _list_hint(plan: Plan) -> str:
+    from kvstore.client.history_results import MIXES
+
+    skips_list = any(each.reason == MIXES for each in plan.skipped)
+    return "if the numbers name records, --per-key takes them and keeps newer values" if skips_list else ""
 
 
 def result(applied: Applied) -> str:
@@ -80,6 +88,7 @@ def as_json(plan: Plan, applied: Applied | None, values: bool) -> dict[str, obje
         "unseen": plan.unseen,
         **({"pieces": plan.pieces} if plan.pieces else {}),
         **({"warning": plan.warning} if plan.warning else {}),
+        **({"hint": hint} if (hint := _list_hint(plan)) else {}),
         "done": [output.json_bytes(key) for key in applied.done] if applied else [],
         "revisions": applied.revisions if applied else [],
     }

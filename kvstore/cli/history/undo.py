@@ -73,9 +73,12 @@ def _consent(command: Callable[..., None]) -> Callable[..., None]:
 @click.command("undo")
 @click.argument("revision", type=POSITIVE, metavar="REV")
 @click.option("--force", is_flag=True, help="Also take back keys that were changed again since.")
+@click.option("--per-key", is_flag=True, help="Skip no list of numbered keys, but keep newer values.")
 @_consent
 @click.pass_context
-def undo(ctx: click.Context, /, revision: int, force: bool, jobs: bool, **consent: Any) -> None:
+def undo(
+    ctx: click.Context, /, revision: int, force: bool, per_key: bool, jobs: bool, **consent: Any
+) -> None:
     """Take back the change with the revision REV, which `assent log` shows.
 
     Each key that REV changed gets its earlier value. If REV is a piece of a larger command, all its pieces
@@ -87,15 +90,19 @@ def undo(ctx: click.Context, /, revision: int, force: bool, jobs: bool, **consen
     with ctx.obj.client() as client:
         plans = _saved_plans(ctx, client, b"undo")
         with Progress("making a plan"), explained():
-            saved = _undo_plan(client, plans.load(revision), revision, force=force, jobs=jobs)
-        command = shlex.join(["assent", "undo", str(revision), *_flags(force=force, jobs=jobs)])
+            saved = _undo_plan(client, plans.load(revision), revision, force, jobs, per_key)
+        command = shlex.join(
+            ["assent", "undo", str(revision), *_flags(force=force, per_key=per_key, jobs=jobs)]
+        )
         _carry_out(ctx, client, _Repair(saved, plans, command), Consent(**consent))
 
 
-def _undo_plan(client: Client, earlier: Saved | None, revision: int, *, force: bool, jobs: bool) -> Saved:
+def _undo_plan(
+    client: Client, earlier: Saved | None, revision: int, force: bool, jobs: bool, per_key: bool
+) -> Saved:
     """Plans from the history, unless that has less than the plan of an earlier attempt."""
     try:
-        plan = client.history.plan_undo(revision, force=force, jobs=jobs)
+        plan = client.history.plan_undo(revision, force=force, jobs=jobs, per_key=per_key)
         if earlier is None or _unknown(plan) <= _unknown(earlier.plan):
             plan = plan if force else _going_on(client, plan, earlier)
             return Saved(plan, f"undo revision {revision}  {show.when_and_who(plan.stamp)}")
@@ -148,7 +155,7 @@ class _Source(NamedTuple):
 
 
 def _flags(**given: bool) -> list[str]:
-    return [f"--{name}" for name, is_given in given.items() if is_given]
+    return [f"--{name.replace('_', '-')}" for name, is_given in given.items() if is_given]
 
 
 @click.command("revert")

@@ -187,16 +187,18 @@ class History(OfFace[Face], Generic[Face, View]):
         *,
         force: bool = False,
         jobs: bool = False,
+        per_key: bool = False,
         timeout_seconds: Seconds | None = None,
     ) -> Steps[Plan]:
         """Returns the writes that take one change back. Keys that were changed since need `force`.
 
         If the revision is a piece of a larger command, the plan covers all pieces, or Compacted is raised.
+        It skips a list whose items would mix. With `per_key` it skips none, and still keeps newer values.
 
         Every plan leaves the state of schedules and queues alone, unless `jobs` is true: workers would do
         jobs again, or lose them. Only queued jobs that were put, or deleted by hand, are undone without it.
         """
-        return _undo_plan(revision, force, jobs)
+        return _undo_plan(revision, force, jobs, per_key)
 
     @both_faces
     def plan_revert(
@@ -265,12 +267,13 @@ class History(OfFace[Face], Generic[Face, View]):
         *,
         force: bool = False,
         jobs: bool = False,
+        per_key: bool = False,
         message: str | None = None,
         timeout_seconds: Seconds | None = None,
     ) -> Steps[Applied]:
         """Takes one change back: plan_undo(), and then apply()."""
         check_message(message or "")
-        return _applied(_undo_plan(revision, force, jobs), message)
+        return _applied(_undo_plan(revision, force, jobs, per_key), message)
 
     @both_faces
     def revert(
@@ -354,10 +357,10 @@ def _checked(plan: Plan) -> Plan:
     return plan
 
 
-def _undo_plan(revision: int, force: bool, jobs: bool) -> Steps[Plan]:
+def _undo_plan(revision: int, force: bool, jobs: bool, per_key: bool) -> Steps[Plan]:
     if not (is_integer(revision) and revision):
         raise ValueError(wrong("revision", revision, "a whole number from 1 on"))
-    return undo.undo_plan_steps(revision, force=force, jobs=jobs)
+    return undo.undo_plan_steps(revision, force=force, jobs=jobs, per_key=per_key)
 
 
 def _applied(planning: Steps[Plan], message: str | None) -> Steps[Applied]:

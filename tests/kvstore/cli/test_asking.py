@@ -47,3 +47,10 @@ def test_the_next_line_of_a_script_stays_unread(type_in, line):
     asking.count_down()
     os.set_blocking(terminal.fileno(), False)
     assert terminal.readline() == line
+
+
+@pytest.mark.parametrize(("text", "count"), [(b"stop\nn\n", 1), (b"q\n", 1), (b"", 0), (b"yes\n", 0)])
+def test_only_an_answer_that_cannot_be_read_is_told_of_ctrl_c(type_in, capsys, text, count):
+    type_in(text)
+    asking.count_down()
+    assert capsys.readouterr().err.count("press Ctrl-C to stop") == count
