@@ -42,6 +42,7 @@ class Probation:
         self.fresh = Record(start_index + 1)  # what this run has seen
         self.taken: dict[tuple[Index, frozenset[str]], Fingerprint] = {}  # likewise
         self.waived_index: Index = 0  # something differs here, but is no reason to refuse
+        self.replayed_index: float = inf  # where the first commands since the loaded snapshot begin
         own = journal.record.since(start_index + 1)
         both = own.fingerprint, own.agreed
         # The last run's, while the state is still the one it had. No replay gets to an earlier one.
@@ -99,6 +100,12 @@ class Probation:
         usable.sort(key=lambda each: (each.at, len(each.places)))
         wanted = [*filter(self.is_agreed, usable)][-1:] + usable[-1:]
         return next((each for each in wanted if each[:2] not in self.taken), None)
+
+    def unchecked(self, places: frozenset[str]) -> Fingerprint | None:
+        """Returns an agreed fingerprint that covers commands which no usable one covers."""
+        agreed = [each for each in self._known() if each.at >= self.replayed_index and self.is_agreed(each)]
+        latest = max(agreed, key=lambda each: (each.at, each.places <= places), default=None)
+        return None if latest is None or latest.places <= places else latest
 
     def objection(self) -> Objection | None:
         """Judges what is new in `fresh`, and the fingerprints that were `taken`."""

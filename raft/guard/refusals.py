@@ -1,4 +1,4 @@
-"""Why a replica of a class does not serve, and how its owner goes on. Texts only."""
+"""Why a replica of a class does not serve, or serves unchecked, and how its owner goes on. Texts only."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ def of_objection(objection: Objection, node_id: NodeId, command: str, journal: P
         if journal is not None:
             who = "each replica that refuses" if own == theirs else "all replicas, if none serves"
             reason += f"To accept the replay, stop {who}, and delete {journal} at each before you start any. "
-        reason += f"If other replicas serve, you can also {_RENEW}"
+        reason += "If other replicas serve, you can also restart them cleanly, one by one. "
+        reason += f"Then stop this one, {_RENEW}"
     return FenceMark(at, own, theirs, reason)
 
 
@@ -43,3 +44,10 @@ def of_doubt(doubt: Doubt) -> FenceMark:
         f"replica with as much as that one has, or {_RENEW}"
     )
     return FenceMark(doubt.index, 0, 0, reason)
+
+
+def of_unchecked(missing: frozenset[str]) -> str:
+    return (
+        f"this program lacks {', '.join(sorted(missing)[:3])}, so its replay cannot be compared with the "
+        "agreed state. If a command has changed too, acknowledged results may have changed"
+    )

@@ -169,6 +169,26 @@ def test_each_advice_mends_an_outvoted_replica(tmp_path, advice):
         assert world.states() == [{}] * 3
 
 
+def test_the_advice_to_renew_mends_a_replica_that_refuses_its_replay(tmp_path):
+    with World(tmp_path, Seats) as world:
+        world.at("n1").sell("1A", "Ann")
+        world.run(1)
+        world.program = Shouting  # as if the command read the date
+        world.restart("n3", end="crash")
+        assert world.state("n3") == REFUSES
+        assert "restart them cleanly" in world.replicas["n3"].fenced.reason
+        for name in ("n1", "n2"):
+            world.restart(name)
+            world.state(name)
+        world.stop("n3")
+        shutil.rmtree(tmp_path / "n3")
+        del world.founders["n3"]
+        world.start("n3")
+        world.state("n1")
+        world.finish(world.replicas["n1"].change(Verb.RENEW, "n3"))
+        assert world.states() == [{"1A": "Ann"}] * 3
+
+
 def test_the_first_call_does_not_expire_beside_peers_that_never_tell_their_records(tmp_path, monkeypatch):
     """As those of release 0.6. Time is simulated."""
     with World(tmp_path, Careless) as world:
@@ -179,3 +199,22 @@ def test_the_first_call_does_not_expire_beside_peers_that_never_tell_their_recor
         name = next(name for name in NAMES if name != world.leader().node_id)
         world.restart(name, end="crash")
         assert world.at(name, 4).echo(2) == 2
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "end", "warnings"),
+    [
+        (Careless, Shouting, "crash", 3),
+        (Careless, Seats, "stop", 0),
+        (Careless, Careless, "crash", 0),
+        (Seats, Careless, "crash", 0),
+    ],
+)
+def test_only_a_replay_that_cannot_be_compared_gets_a_warning(tmp_path, caplog, first, second, end, warnings):
+    """This module imports types that the module of `Seats` does not."""
+    with World(tmp_path, first) as world:
+        world.at("n1").sell("1A", "Ann")
+        world.run(1)
+        world.restart(*NAMES, program=second, end=end)
+        assert world.states() == [{"1A": second().written("Ann")}] * 3
+        assert len(re.findall(r"event=replay_unchecked .* lacks ReplicaSettings", caplog.text)) == warnings
