@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 # The command line sets this, because it tells of losses in its own words. Its servers have handlers.
 losses_need_handler = False
-# A shorter outage is not logged. The proxy and the web server set this, because they sit out elections.
+# A shorter outage is not logged. Servers and waiting commands set this, because they sit out elections.
 quiet_outage_seconds = 0.0
 
 

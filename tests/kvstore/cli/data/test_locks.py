@@ -22,12 +22,13 @@ from click.testing import CliRunner
 
 from actors import ManualClock
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.data import descendants, guard_process
-from kvstore.client import Client
+from kvstore.cli.data import descendants, guard_process, locks
+from kvstore.client import Client, logger
 from kvstore.client_lease_clock import LOOK_SECONDS
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
 from tests.kvstore.client.fake_server import FakeCluster
+from tests.kvstore.client.fake_wire import Desk
 from tests.project.tree import ROOT
 
 # Says its process id and that of a child, and neither ends when it is asked to.
@@ -59,6 +60,24 @@ def ended(process: subprocess.Popen[str], code: int) -> str:
     _, said = process.communicate(timeout=WAIT_SECONDS)
     assert process.returncode == code, said
     return said
+
+
+@pytest.mark.parametrize(("seconds", "told"), [(9, []), (11, ["cluster_lost", "cluster_recovered"])])
+def test_only_a_waiter_reports_an_outage_and_only_a_long_one(seconds, told, monkeypatch, capsys) -> None:
+    def outage(*_: object, **__: object) -> None:
+        desk = Desk("a").started()
+        desk.lose("a")
+        for _ in range(seconds * 10):
+            desk.pass_time(0.1)
+        desk.join("a")
+
+    # A command has no log handler, but pytest has.
+    monkeypatch.setattr(logger.client_log(), "propagate", False)
+    monkeypatch.setattr(logger, "losses_need_handler", True)
+    locks._campaign(None, SimpleNamespace(campaign=outage), "/lock", b"", float("inf"), None)
+    assert [line.split()[0].removeprefix("event=") for line in capsys.readouterr().err.splitlines()] == told
+    outage()  # a holder reports its loss in its own words
+    assert capsys.readouterr().err == ""
 
 
 # ---------------------------------------------------------------- with a command

@@ -381,6 +381,33 @@ def test_a_node_of_another_cluster_is_barred() -> None:
     assert call.value == (3, None)
 
 
+def meet_another_cluster(desk: Desk) -> None:
+    """It answers at b, while a stays silent."""
+    for _ in range(80):
+        desk.pass_time(0.1)
+        if desk.connection("b"):
+            desk.connect("b")
+            desk.greet("b", cluster_id="other")
+
+
+def test_another_cluster_beside_a_dead_address_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    desk = Desk("ab").started()
+    desk.lose("a")
+    meet_another_cluster(desk)
+    assert desk.wire.opened.count(endpoint_of("b")) > 1
+    assert [line.split()[0] for line in caplog.messages] == ["event=cluster_lost", "event=other_cluster"]
+
+
+def test_a_call_outlasts_an_outage_beside_another_cluster() -> None:
+    desk = Desk("ab").started()
+    desk.lose("a")
+    call = desk.put(seconds=60.0)
+    meet_another_cluster(desk)
+    desk.join("a")
+    desk.reply(desk.take_one(), [OK, 3, None])
+    assert call.value == (3, None)
+
+
 def test_an_only_node_of_another_cluster_is_told_at_once() -> None:
     desk = Desk("a").started()
     desk.lose("a")
