@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from kvstore.client import AsyncClient, Client
+from kvstore.client import AsyncClient, Client, RevisionWentBack
 from kvstore.recipes import Jobs, Schedule
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
@@ -94,6 +94,41 @@ def test_a_worker_starts_during_an_outage(face, cluster):
     schedule = Schedule(face.client(timeout_seconds=0.2), "job", 0.1)
     face.do(schedule.start, ran.set)
     cluster.lead("n2")
+    assert ran.wait(WAIT_SECONDS) and face.do(schedule.stop)
+
+
+@pytest.fixture
+def short_pauses(monkeypatch):
+    monkeypatch.setattr("kvstore.recipes.schedules.schedule.AGAIN_SECONDS", 0.01)
+
+
+def start_before_nodes_that_are_behind(face, cluster, is_wiped, function):
+    """No watch begins there. Unless they are wiped, they answer no read either."""
+    face.do((client := face.client()).put, "/seen", "")
+
+    def fall_behind():
+        for node in cluster.nodes.values():
+            node.forget()
+            node.lags = not is_wiped
+
+    cluster.do(fall_behind)
+    client._timeout_seconds = 0.2
+    face.do(schedule := Schedule(client, "job", 0.1), function)  # unlike start(), this begins with the watch
+    return schedule
+
+
+def test_a_schedule_ends_on_a_wiped_cluster(face, cluster, short_pauses):
+    schedule = start_before_nodes_that_are_behind(face, cluster, True, lambda: None)
+    with pytest.raises(RevisionWentBack):
+        face.do(schedule.wait, wait_seconds=WAIT_SECONDS)
+
+
+def test_a_schedule_outlasts_nodes_that_only_lag(face, cluster, short_pauses, caplog):
+    schedule = start_before_nodes_that_are_behind(face, cluster, False, (ran := threading.Event()).set)
+    wait_for(lambda: "DeadlineExceeded" in caplog.text)
+    schedule._client._timeout_seconds = WAIT_SECONDS
+    for node in cluster.nodes.values():
+        cluster.do(lambda node=node: (setattr(node, "lags", False), node.apply()))
     assert ran.wait(WAIT_SECONDS) and face.do(schedule.stop)
 
 
