@@ -48,6 +48,8 @@ class Waited(NamedTuple):
     ended_at: float
     error: str = ""  # the name of its class
     has_same_lease: bool = True
+    must_fail: bool = False  # an outage took the hold of a block around the wait, before `freed_at`
+    may_fail: bool = False  # that hold was lost by the end of the wait
 
 
 @dataclass(slots=True)
@@ -132,12 +134,18 @@ def no_ended_wait(facts: Facts, clocks: Clocks) -> Iterator[str]:
     """Only a cluster that serves can deny a waiter's lease."""
     for each in facts.waits:
         if each.error:
-            if each.error != "NotHeld" or clocks.is_out(each.ended_at):
+            if each.error != "NotHeld" or (clocks.is_out(each.ended_at) and not each.may_fail):
                 yield f"the waiter of a {each.kind} ended with {each.error}"
         elif each.ended_at < each.freed_at:
             yield f"the waiter of a {each.kind} passed before its turn"
         elif not each.has_same_lease:
             yield f"the waiter of a {each.kind} took a second place"
+
+
+def no_turn_in_lost_block(facts: Facts, _: Clocks) -> Iterator[str]:
+    for each in facts.waits:
+        if each.must_fail and not each.error:
+            yield f"the waiter of a {each.kind} got its turn inside a block whose hold was lost"
 
 
 def no_past(facts: Facts, clocks: Clocks) -> Iterator[str]:
@@ -161,6 +169,7 @@ CHECKS: Final[dict[str, Callable[[Facts, Clocks], Iterator[str]]]] = {
     "endless lease": no_endless_lease,
     "lost job": no_lost_job,
     "ended wait": no_ended_wait,
+    "lost block": no_turn_in_lost_block,
     "past": no_past,
 }
 

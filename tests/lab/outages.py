@@ -176,7 +176,8 @@ def main() -> int:
         print(f"seed {seed}: {', '.join(trial.story)}")
         counts = f"{len(facts.leases)} leases, {len(facts.jobs)} jobs, {len(facts.waits)} waits"
         denied = sum(bool(each.error) for each in facts.waits)
-        print(f"  {counts} ({denied} without a turn), {seen} local reads and events", flush=True)
+        counts += f" ({denied} without a turn, {sum(each.must_fail for each in facts.waits)} in a lost block)"
+        print(f"  {counts}, {seen} local reads and events", flush=True)
         if complaints:
             again = f"again: {parser.prog} --minutes 0 --seed {seed}"
             print(*(f"  {each}" for each in (*complaints, f"logs: {directory}", again)), sep="\n", flush=True)

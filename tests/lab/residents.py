@@ -20,10 +20,10 @@ import zmq
 
 from kvstore.client import AssentError, Client
 from kvstore.client.ops.kv import key_call
-from kvstore.recipes import Queue, Registry
+from kvstore.recipes import Queue, Registry, Semaphore, WriteLock
 from tests.kvstore.recipes.faces import FACES, Face, in_thread
 from tests.lab.outage_judge import Facts, Leased, Pulse, Waited
-from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up, leases_of
+from tests.lab.waiters import LONG_TTL, WAITS, begin_in_block, end_turn, held_up, leases_of
 
 BASE: Final = "/held"
 PULSE: Final = b"/pulse"
@@ -145,19 +145,31 @@ class Residents:
         kind, name = next(self._kinds[face]), f"{name}/{rng.getrandbits(32):x}"
         ended: Future[float] = Future()
         with held_up(kind, self._rival, name, ended.done):
-            waiting = face.begin(WAITS[kind], client, name, rng.choice(TTLS))
+            outer, waiting = self._begin_wait(face, client, kind, name, rng)
             waiting.add_done_callback(lambda _: ended.set_result(monotonic()))
             while not ((leases := leases_of(client)) or kind == "barrier"):
                 if wait([ended], STEP_SECONDS).done:
                     break
+            was_held = outer is not None and outer.remaining() > 0
             self._is_done.wait(rng.uniform(0.0, rng.choice((2.0, 20.0))))
+            must_fail = was_held and outer.lost.is_set() and not outer._tenure.is_taken_away
             freed_at = monotonic()
         waited = Waited(kind, freed_at, ended.result(3 * PATIENT_SECONDS))
+        waited = waited._replace(must_fail=must_fail, may_fail=outer is not None and outer.lost.is_set())
         if (error := waiting.exception()) is None:
             self._facts.waits.append(waited._replace(has_same_lease={*leases_of(client)} <= {*leases}))
         elif leases or kind == "barrier":  # otherwise its first contact has failed
             self._facts.waits.append(waited._replace(error=type(error).__name__))
         face.begin(end_turn, waiting.result()).result()
+
+    def _begin_wait(self, face: Face, client: Any, kind: str, name: str, rng: Random) -> tuple[Any, Future]:
+        """Half of the blocking waits are inside a block. Its lease is not among those of the waiter."""
+        asking = WAITS[kind], client, name, rng.choice(TTLS)
+        if face.is_awaited or kind == "barrier" or rng.random() < 0.5:
+            return None, face.begin(*asking)
+        recipe, *size = rng.choice([(Client.lock,), (WriteLock,), (Semaphore, 1)])
+        block = recipe(self._rival, f"{name}-outer", *size, ttl_seconds=rng.choice(TTLS), reentrant=False)
+        return begin_in_block(block, *asking)
 
     # -- who only looks --------------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ def honest() -> Facts:
     facts.leases = {1: Leased("dead key", 10, 18.0, dead_since=18.0), 2: Leased("lock", 10, 19.0, 41.0)}
     facts.jobs = {b"job": True}
     facts.waits = [Waited("lock", 30.0, 41.0), Waited("queue", 70.0, 60.0, "NotHeld")]
+    facts.waits.append(Waited("queue", 50.0, 30.0, "NotHeld", must_fail=True, may_fail=True))
     facts.deletions = [(530, b"/dead", b"", 1), (411, b"/lock", b"", 2), (600, b"/job", b"job", 0)]
     last_second_again = [(10.0, 100), (19.9, 199), (40.0, 190), (40.1, 199), (41.0, 410)]
     facts.reads, facts.topics = {"n1": [*last_second_again, (42.0, 410)]}, {"n1": last_second_again}
@@ -48,6 +49,10 @@ FAULTS: dict[str, tuple[str, Callable[[Facts], object]]] = {
     "a waiter begins anew": (
         "ended wait",
         lambda facts: facts.waits.append(Waited("lock", 30, 41, "", False)),
+    ),
+    "work begins under a lost slot": (
+        "lost block",
+        lambda facts: facts.waits.append(Waited("queue", 50, 51, must_fail=True, may_fail=True)),
     ),
     "a read goes far back": ("past", lambda facts: facts.reads["n1"].insert(2, (39.0, 50))),
     "an old event comes again": ("past", lambda facts: facts.topics["n1"].insert(2, (39.0, 100))),

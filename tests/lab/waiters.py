@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from kvstore.client import Client
 from kvstore.recipes import Barrier, DoubleBarrier, Queue, ReadLock, RoundNotBegun, Semaphore
+from tests.kvstore.recipes.faces import in_thread
 
 LONG_TTL: Final = 3600  # such a lease ends in a trial only if its client revokes it
 WAITS: Final = {
@@ -35,6 +37,26 @@ def held_up(kind: str, rival: Client, name: str, has_ended: Callable[[], bool] =
     else:
         with WAITS["semaphore" if kind == "semaphore" else "lock"](rival, name, LONG_TTL):
             yield
+
+
+def begin_in_block(block: Any, wait: Callable[..., Any], *arguments: Any) -> tuple[Any, Future]:
+    """Lets a thread wait inside `with block`. Returns the block's hold, and a future of the wait alone."""
+    entered, waiting = Future(), Future()
+
+    def work() -> None:
+        try:
+            with block as held:
+                entered.set_result(held)
+                try:
+                    waiting.set_result(wait(*arguments))
+                except Exception as error:
+                    waiting.set_exception(error)
+        except Exception as error:
+            if not entered.done():
+                entered.set_exception(error)
+
+    in_thread(work)
+    return entered.result(), waiting
 
 
 def leases_of(client: Any) -> list[int]:
