@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (0c9e20a985a3).
+# `make manifests` has made this file from the chart in deploy/helm (fddb7dc9714a).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -84,9 +84,17 @@ class Backups:
         return self._restore(path, "encrypted")
 
 
+def make_keys_that_name_the_pod(own):
+    """A copy that mounts this secret would talk to production."""
+    pod = f"tcp://assent-0.assent.{own.namespace}.svc:7001"
+    own.engine.on_own_machine(f"mkdir production && cd production && assent keys new --endpoints {pod}")
+    own.run(f"kubectl create secret generic own --from-file={own.engine.user_folder}/production")
+
+
 def copy(own):
     values = own.engine.user_folder / "production.yaml"
-    values.write_text(json.dumps({"voters": 1, "archive": {"address": ARCHIVE, "secret": "bucket"}}))
+    archive = {"address": ARCHIVE, "secret": "bucket"}
+    values.write_text(json.dumps({"voters": 1, "existingSecret": "own", "archive": archive}))
     install = f"helm install assent deploy/helm --values {values}"
 
     def installed_in(namespace, lines):
@@ -99,12 +107,13 @@ def copy(own):
         return other
 
     def production_has_an_archive():
+        make_keys_that_name_the_pod(own)
         own.run(install)
         export_moment(own, own.assent("put /state real").split()[1])
         return ARCHIVE
 
     def a_second_installation_with_its_values_displaces_nothing():
-        other = installed_in("mistake", install)
+        other = installed_in("mistake", f"{install} --set existingSecret=")
         log = other.pod("assent-archive").log
         wait_long_for("its archiver", lambda: log.exists() and "is alive" in log.read_text())
         time.sleep(2 * TAKEOVER_SECONDS)
