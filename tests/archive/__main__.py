@@ -1,7 +1,8 @@
 """Destroys clusters and restores them from their archives: `python -m tests.archive --disasters 50`.
 
 Each story with `--stories N` also draws copied disks, old volumes that return, and a second archive.
-With `--weed PROGRAM` the archives lie in SeaweedFS, which is killed and slowed meanwhile.
+With `--weed PROGRAM` the archives lie in SeaweedFS, which is killed and slowed meanwhile. One
+further archive lies in a bucket with versioning.
 """
 
 import argparse
@@ -15,8 +16,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-from tests.archive.commands import Commands
-from tests.archive.disaster import disaster
+from tests.archive.commands import WAIT_SECONDS, Commands
+from tests.archive.disaster import disaster, has_reached
 from tests.archive.small_s3 import BUCKET
 from tests.archive.two_pasts import two_pasts
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -44,6 +45,30 @@ def try_large_and_many(directory, server):
         said = assent.run("snapshot", "list", f"s3://{BUCKET}/many", expect=13, AWS_SECRET_ACCESS_KEY="wrong")
         assert "credentials" in said.stderr
     print(f"ok: a listing of 1100 objects, a backup of {count} MiB in parts, and a wrong secret", flush=True)
+
+
+def try_versions(directory, server, draw):
+    """A bucket with versioning keeps each heartbeat, and SeaweedFS shows its paths as empty objects."""
+    files, bucket = server.files(), "versioned"
+    files.call_s3("create_bucket", Bucket=bucket)
+    files.call_s3("put_bucket_versioning", Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+
+    def beats(path):
+        versions = files.call_s3("list_object_versions", Bucket=bucket, Prefix=f"{path}/").get("Versions", ())
+        return sum(each["Key"] == f"{path}/heartbeat" for each in versions)
+
+    with KeyedCluster(directory / "beats", size=1) as cluster, Commands(cluster, server.variables) as assent:
+        assent.start("snapshot", "schedule", f"s3://{bucket}/quiet", "--continuous", "--no-heartbeat")
+        cluster.wait_for("the only heartbeat", lambda: beats("quiet"), WAIT_SECONDS)
+        assent.start("snapshot", "schedule", f"s3://{bucket}/usual", "--continuous")
+        cluster.wait_for("three heartbeats", lambda: beats("usual") >= 3, WAIT_SECONDS)
+        revision = assent.json("put", "/last", "1")["revision"]
+        cluster.wait_for(
+            "the put", lambda: has_reached(assent, f"s3://{bucket}/quiet", revision), WAIT_SECONDS
+        )
+        assert beats("quiet") == 1 and assent.log.read_text().count("may keep versions") == 1
+    disaster(directory, draw, archive=f"s3://{bucket}/lost", variables=server.variables, kills=0)
+    print("ok: a versioned bucket gets one warning or one heartbeat, and its archive is restored", flush=True)
 
 
 def with_server(server, number):
@@ -81,6 +106,7 @@ def main():
 
             server = stack.enter_context(Seaweed(arguments.weed.resolve(), directory / "seaweed"))
             try_large_and_many(directory / "large", server)
+            try_versions(directory / "versions", server, random.Random(arguments.seed))
         for number in range(arguments.disasters):
             draw = random.Random(arguments.seed + number)
             options = {"kills": draw.randrange(3)} | (with_server(server, number) if server else {})

@@ -51,17 +51,19 @@ class Seaweed:
         self.brake.join()
         self.kill()
 
+    def files(self):
+        return S3FileSystem(
+            key=self.variables["AWS_ACCESS_KEY_ID"],
+            secret=self.variables["AWS_SECRET_ACCESS_KEY"],
+            endpoint_url=self.variables["AWS_ENDPOINT_URL"],
+            client_kwargs={"region_name": self.variables["AWS_DEFAULT_REGION"]},
+        )
+
     def start(self):
         """Returns once the bucket takes a write."""
         with (self.directory / "log").open("ab") as log:
             self.process = subprocess.Popen(self.command, cwd=self.directory, stdout=log, stderr=log)
-        variables, ends_at = self.variables, time.monotonic() + START_SECONDS
-        files = S3FileSystem(
-            key=variables["AWS_ACCESS_KEY_ID"],
-            secret=variables["AWS_SECRET_ACCESS_KEY"],
-            endpoint_url=variables["AWS_ENDPOINT_URL"],
-            client_kwargs={"region_name": variables["AWS_DEFAULT_REGION"]},
-        )
+        files, ends_at = self.files(), time.monotonic() + START_SECONDS
         while time.monotonic() < ends_at and self.process.poll() is None:
             with suppress(Exception):
                 files.call_s3("create_bucket", Bucket=BUCKET)

@@ -22,6 +22,14 @@ with small_s3.small_s3() as (variables, _):
     lines = [f"{name}={value}\\n" for name, value in variables.items()]
     pathlib.Path("/run/bucket.env").write_text("".join(lines))
     signal.pause()"""
+BACKUP, BACKUP_KEY = "assent-backup", "/etc/assent/backup.key"
+# In each of these layouts, systemd can copy the key file, but the sandbox cannot use it.
+LAYOUTS = {
+    "a directory of the user assent": "chown assent: /etc/assent; chmod 0750 /etc/assent",
+    "a link into /root": f"mv {BACKUP_KEY} ~/linked.key; ln --symbolic ~/linked.key {BACKUP_KEY}",
+    "an open file in a closed directory": f"chmod 0644 {BACKUP_KEY}; chmod 0700 /etc/assent",
+    "a file of the user assent": f"chown assent: {BACKUP_KEY}",
+}
 
 
 def on_each(machines, lines):
@@ -43,6 +51,11 @@ def fill_in(machine, file, **values):
 
 def journal(machine, unit, options=""):
     return machine.run(f"journalctl --unit {unit} --output cat {options}")
+
+
+def this_start(machine, unit="assent"):
+    invocation = machine.run(f"systemctl show --value --property InvocationID {unit}").strip()
+    return f"_SYSTEMD_INVOCATION_ID={invocation}"
 
 
 def wait_for_line(machine, unit, words, options=""):
@@ -189,7 +202,7 @@ class ThreeMachines:
     def nodes_without_data_found_no_empty_cluster(self):
         lose_all_data(self._nodes)
         for node in self._nodes:
-            wait_for_line(node, "assent", "no-founding", self._this_start(node))
+            wait_for_line(node, "assent", "no-founding", this_start(node))
             assert "waits for its cluster" in node.run("systemctl status assent")
         assert self._desk.attempt("assent put /new yes").returncode
         return "they wait"
@@ -217,19 +230,15 @@ class ThreeMachines:
         node.run("kill -HUP $(systemctl show --value --property MainPID assent)")
         node.run("kill -HUP $(pgrep --full 'kvstore.cli (etcd|http)')")
         for name in ("n1", "n1/etcd", "n1/http"):
-            wait_for_line(node, "assent", f'"node": "{name}"', f"--priority 4..4 {self._this_start(node)}")
+            wait_for_line(node, "assent", f'"node": "{name}"', f"--priority 4..4 {this_start(node)}")
         for priority, level in ((4, "WARNING"), (6, "INFO")):
-            lines = journal(node, "assent", f"--priority {priority}..{priority} {self._this_start(node)}")
+            lines = journal(node, "assent", f"--priority {priority}..{priority} {this_start(node)}")
             assert {json.loads(line)["level"] for line in lines.splitlines()} == {level}, lines
         warnings = journal(node, "assent", "--priority warning")
         assert " WARNING " in warnings and " INFO " not in warnings
         warnings = journal(self._nodes[2], "assent-archive", "--priority warning")
         assert "the nodes are of the cluster" in warnings and "saved a base" not in warnings, warnings
         return "for the node, the proxy, the web UI and the archiver, as text and as JSON"
-
-    def _this_start(self, node):
-        invocation = node.run("systemctl show --value --property InvocationID assent").strip()
-        return f"_SYSTEMD_INVOCATION_ID={invocation}"
 
 
 def one_machine(lab, root):
@@ -241,6 +250,14 @@ def one_machine(lab, root):
 
 def make_keys(machine):
     machine.run("assent keys new --endpoints tcp://10.0.0.1:7001; cp --preserve root.key ~")
+
+
+def found_a_cluster(machine):
+    machine.run(f"cd source\n{block(PAGE, '-m venv')}")
+    make_keys(machine)
+    fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
+    machine.run(f"{block(PAGE, 's/true/false/')}\nassent --timeout 120 put /first {SECRET}")
+    fill_in(machine, "node.env", ASSENT_NO_FOUNDING="true")
 
 
 def from_the_last_release(root, lab):
@@ -294,11 +311,7 @@ def new_cluster(root, lab):
     machine = one_machine(lab, root)
 
     def the_page_founds_a_cluster():
-        machine.run(f"cd source\n{block(PAGE, '-m venv')}")
-        make_keys(machine)
-        fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
-        machine.run(f"{block(PAGE, 's/true/false/')}\nassent --timeout 120 put /first {SECRET}")
-        fill_in(machine, "node.env", ASSENT_NO_FOUNDING="true")
+        found_a_cluster(machine)
         return "of one node"
 
     def its_ports_have_tls_after_a_reboot():
@@ -343,4 +356,55 @@ def new_cluster(root, lab):
     )
 
 
-STORIES = {"three-machines": ThreeMachines, "new-cluster": new_cluster, "old-units": from_the_last_release}
+class BackupKey:
+    """The backup unit saves wherever its key file lies, and under the drop-ins of its users."""
+
+    def __init__(self, root, lab):
+        self._machine = one_machine(lab, root)
+
+    def __iter__(self):
+        yield self.the_layout_of_the_page_needs_no_copy
+        yield self.four_other_layouts_take_the_copy
+        yield self.drop_ins_keep_working
+
+    def _takes_the_copy(self, layout="", drop_in=""):
+        """Changes the installation of the page, and waits for a backup."""
+        machine = self._machine
+        machine.run(f"""systemctl stop {BACKUP}
+            rm --recursive --force {BACKUP_KEY} /etc/systemd/system/{BACKUP}.service.d
+            chown root: /etc/assent; chmod 0755 /etc/assent\n{block(PAGE, BACKUP_KEY)}\n{layout}""")
+        edit(machine, BACKUP, f"[Service]\n{drop_in}")
+        machine.run(f"systemctl start {BACKUP}")
+        start = this_start(machine, BACKUP)
+        wait_for_line(machine, BACKUP, "^saved ", start)
+        return "backup.key is used" in journal(machine, BACKUP, f"--priority warning {start}")
+
+    def the_layout_of_the_page_needs_no_copy(self):
+        found_a_cluster(self._machine)
+        for words in ("user add", BACKUP_KEY, f"--now {BACKUP}"):
+            self._machine.run(block(PAGE, words))
+        assert not self._takes_the_copy()
+        assert_that_systemd_took_every_line(self._machine)
+        return self._machine.run("systemctl --version").splitlines()[0]
+
+    def four_other_layouts_take_the_copy(self):
+        for name, lines in LAYOUTS.items():
+            assert self._takes_the_copy(lines), name
+        return ", ".join(LAYOUTS)
+
+    def drop_ins_keep_working(self):
+        python = self._machine.run("realpath /opt/assent/bin/python").strip()
+        hardened = f"NoExecPaths=/\nExecPaths=/opt /usr/lib {python}"  # systemd 247 ignores these lines
+        assert self._takes_the_copy(LAYOUTS["a link into /root"], hardened)
+        own = "assent --keys ${CREDENTIALS_DIRECTORY}/backup.key snapshot schedule ${STATE_DIRECTORY}"
+        assert not self._takes_the_copy(drop_in=f"ExecStart=\nExecStart=/opt/assent/bin/{own}")
+        assert self._takes_the_copy(drop_in="User=assent")
+        return "with NoExecPaths=, an ExecStart= of their own, or User="
+
+
+STORIES = {
+    "three-machines": ThreeMachines,
+    "new-cluster": new_cluster,
+    "old-units": from_the_last_release,
+    "backup-key": BackupKey,
+}
