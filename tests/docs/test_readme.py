@@ -48,7 +48,7 @@ def python_blocks() -> list[str]:
     return [block.text for block in blocks(README) + blocks(TOUR) if block.info == "python"]
 
 
-@pytest.mark.full
+@pytest.mark.smoke
 def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "client.put" in text]
     done = subprocess.run(
@@ -61,7 +61,7 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     assert (done.stdout, done.stderr) == ("b'60'\n", "")
 
 
-@pytest.mark.full
+@pytest.mark.smoke
 def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) -> None:
     [example] = [text for text in python_blocks() if "replicate(" in text]
     ports = iter(free_ports(3))
@@ -102,7 +102,7 @@ def test_the_library_example_says_in_one_line_that_it_cannot_count_alone(tmp_pat
     assert b"majority" in done.stderr and b"Traceback" not in done.stderr
 
 
-@pytest.mark.full
+@pytest.mark.smoke
 def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "zmq.SUB" in text]
     assert len([line for line in example.splitlines() if line]) <= 10

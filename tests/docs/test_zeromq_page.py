@@ -59,7 +59,7 @@ def test_the_table_has_every_field():
     assert documented == [[[op], required, optional] for op, (_, required, optional) in OPERATIONS.items()]
 
 
-@pytest.mark.full
+@pytest.mark.smoke
 def test_the_first_examples_of_three_pages(tmp_path):
     [readme] = [text for text in programs("python", ROOT / "README.md") if "send_json" in text]
     [binary] = programs("python", ROOT / "docs" / "protocol.md")

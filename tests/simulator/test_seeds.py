@@ -1,7 +1,7 @@
 """Two hundred seeds of the simulator: nothing wrong may happen, and all that is right must, after healing.
 
 A seed that fails names the command that replays it with its trace. In groups, which run beside each other.
-`make test` has only the first few seeds.
+`make test` has only the first seed.
 """
 
 from __future__ import annotations
