@@ -248,7 +248,7 @@ def version_line() -> str:
 @click.option(
     "--keys",
     "key_file",
-    type=click.Path(readable=False),  # shells complete a path; the command that reads the file checks it
+    type=click.Path(readable=False),  # so that shells complete it
     envvar=default_endpoints.KEYS_VARIABLE,
     show_envvar=True,
     metavar="FILE",
@@ -290,6 +290,8 @@ def cli(
 
     `assent COMMAND --help` explains a command.
     """
+    if key_file and ctx.invoked_subcommand != "snapshot":  # a schedule may have --fallback-keys
+        click.Path().convert(key_file, next(each for each in cli.params if each.name == "key_file"), ctx)
     ctx.obj = Invocation(endpoints, timeout_seconds, write_out, key_file, ctx.obj)
 
 
