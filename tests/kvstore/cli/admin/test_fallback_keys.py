@@ -77,3 +77,9 @@ def test_a_missing_copy_matters_only_without_the_key_file(schedule):
 def test_an_archiver_takes_the_copy_too(schedule, monkeypatch):
     monkeypatch.setattr(archiver, "follow", lambda invocation, *_: invocation.client() and 0)
     assert "copy.key is used" in schedule.run("--continuous").stderr and schedule.asked == ["copy"]
+
+
+def test_a_node_still_refuses_a_key_file_that_it_may_not_read(schedule, monkeypatch):
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    done = CliRunner().invoke(cli, ["--keys", "copy.key", "node", "--help"])
+    assert done.exit_code == exit_codes.USAGE and "not readable" in done.stderr
