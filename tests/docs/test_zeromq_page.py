@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
@@ -13,15 +14,16 @@ import pytest
 from kvstore.client import Client
 from kvstore.gateway.json.operations import OPERATIONS
 from kvstore.key_files import write_client_keys
+from kvstore.testing.ports import free_ports
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment
+from tests.docs.zeromq_programs import MODULE, PAGE, definitions, install_packages, pointed_at
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
 
-PAGE = ROOT / "docs" / "zeromq.md"
-PACKAGES = ("zeromq@6.8.0", "smol-toml@1.3.1")
 # The page's conditional writes rightly fail in an election, so a busy machine must cause none.
 PATIENT = ["--election-timeout-ms", "1333"]
+needs_node = pytest.mark.skipif(shutil.which("npm") is None, reason="Node.js is not installed")
 
 
 def programs(language, page=PAGE):
@@ -35,15 +37,16 @@ def running(command, code, cluster):
     if keys := cluster.client_keys():
         variables["ASSENT_KEYS"] = str(cluster.directory / "program.key")
         write_client_keys(variables["ASSENT_KEYS"], keys)
-    for number, name in enumerate(sorted(cluster.names, key=cluster.wait_for_leader().__ne__), 1):
-        code = code.replace(f'"tcp://127.0.0.1:700{number}"', f'"{cluster.client_endpoints[name]}"')
-        code = code.replace(f'"tcp://127.0.0.1:720{number}"', f'"{cluster.watch_endpoints[name]}"')
-    command[-1].write_text(code)
+    names = sorted(cluster.names, key=cluster.wait_for_leader().__ne__)
+    nodes = [(cluster.client_endpoints[name], cluster.watch_endpoints[name]) for name in names]
+    command[-1].write_text(pointed_at(nodes, code))
+    command[-1].with_name(MODULE.name).write_text(pointed_at(nodes, MODULE.read_text()))
 
-    def printed(end):
-        cluster.wait_for(
-            end, lambda: output.read_text().endswith(end + "\n") or process.poll(), COMMAND_SECONDS
-        )
+    def printed(part):
+        def is_there():
+            return part in output.read_text().rpartition("\n")[0] or process.poll()
+
+        cluster.wait_for(part, is_there, COMMAND_SECONDS)
         return output.read_text().splitlines()
 
     with output.open("w") as file, subprocess.Popen(command, stdout=file, env=variables) as process:
@@ -95,28 +98,80 @@ def test_the_program_in_python_waits_for_a_lock_and_follows_through_failovers(tm
                 b"/report",
                 b"/visits",
             ]
-            check_following(cluster, client, printed)
+            changes = change_through_a_failover(cluster, client)
+            assert printed("/app/b")[3:] == [" ".join(each) for each in changes]
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    install_packages(directory := tmp_path_factory.mktemp("project"))
+    return directory
 
 
 @pytest.mark.full
-@pytest.mark.skipif(shutil.which("npm") is None, reason="Node.js is not installed")
-def test_the_program_in_javascript_follows_through_a_failover(tmp_path):
-    install = ["npm", "install", "--prefix", tmp_path, "--no-audit", "--no-fund", "--ignore-scripts"]
-    subprocess.run([*install, *PACKAGES], check=True, timeout=200)
+@needs_node
+def test_the_program_in_javascript_follows_through_a_failover(tmp_path, project):
     for kind in (ProcessCluster, KeyedCluster):
         with (
             kind(tmp_path / kind.__name__, arguments=PATIENT) as cluster,
             Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=COMMAND_SECONDS) as client,
-            running(["node", tmp_path / "plain.mjs"], *programs("js"), cluster) as printed,
+            running(["node", project / "main.mjs"], *programs("js"), cluster) as printed,
         ):
-            assert printed("/app/timeout") == ["30", "all keys: /app/timeout"]
-            check_following(cluster, client, printed)
+            [listed] = map(json.loads, printed("/app/timeout"))
+            assert (listed["type"], [each["value"] for each in listed["items"]]) == ("list", ["30"])
+            assert [(each.key, bool(each.lease)) for each in client.prefix("/").items] == [
+                (b"/app/timeout", False),
+                (b"/report", False),
+                (b"/services/web/a", True),
+            ]
+            changes = change_through_a_failover(cluster, client)
+            events = map(json.loads, printed("/app/b")[1:])
+            assert [(each["type"], each["key"], each["value"]) for each in events] == changes
 
 
-def check_following(cluster, client, printed):
-    before = len(printed("/app/timeout"))
+def change_through_a_failover(cluster, client):
     client.put("/app/a", "1")
     cluster.kill(cluster.wait_for_leader())
     client.delete("/app/a")
-    client.put("/app/b", unpublished := "x" * 70_000 + "end")
-    assert printed("end")[before:] == ["put /app/a 1", "delete /app/a ", f"put /app/b {unpublished}"]
+    client.put("/app/b", unpublished := "x" * 70_000)
+    return [("put", "/app/a", "1"), ("delete", "/app/a", ""), ("put", "/app/b", unpublished)]
+
+
+# If each of two calls moved on by one node, both would be back at the dead one.
+IN_PYTHON = """
+from concurrent.futures import ThreadPoolExecutor
+NODES[:] = "DEAD", NODES[0]
+list(ThreadPoolExecutor().map(lambda key: request("get", key=key), ["/a", "/b"]))
+with lock("/job/"):
+    print("held after", request("get", key="/job/data")["value"])
+"""
+IN_JAVASCRIPT = """
+import { NODES, lock, request } from "./plain_zeromq.mjs";
+NODES.splice(0, 3, "DEAD", NODES[0]);
+await Promise.all(["/a", "/b"].map((key) => request("get", { key })));
+console.log("held after", (await lock("/job/", () => request("get", { key: "/job/data" }))).value);
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("language", ["python", pytest.param("js", marks=needs_node)])
+def test_two_calls_leave_a_dead_node_and_a_lock_ignores_a_final_slash_and_data(tmp_path, request, language):
+    if language == "python":
+        command, code = [sys.executable, "-u", tmp_path / "a.py"], definitions(PAGE) + IN_PYTHON
+    else:
+        command, code = ["node", request.getfixturevalue("project") / "a.mjs"], IN_JAVASCRIPT
+    with (
+        ProcessCluster(tmp_path / "cluster", 1) as cluster,
+        Client(cluster.endpoints, timeout_seconds=COMMAND_SECONDS) as client,
+    ):
+        client.put("/job/data", "nobody")
+        lock = client.lock("/job", ttl_seconds=600)
+        lock.acquire()
+        with running(
+            command, code.replace("DEAD", f"tcp://127.0.0.1:{free_ports(1)[0]}"), cluster
+        ) as printed:
+            cluster.wait_for("the contender", lambda: len(client.prefix("/job/").items) == 3)
+            assert not client.prefix("/job//").items
+            client.put("/job/data", "the client")
+            lock.release()
+            assert printed("held") == ["held after the client"]
