@@ -52,6 +52,11 @@ campaign-service: $(VENV)/.test
 campaign-outages: $(VENV)/.test
 	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
+## [MINUTES=15] [SEED=N] [PAGE=docs/zeromq.md] The programs for plain ZeroMQ, in Python and Node.js,
+## while nodes and clients fail; needs namespaces and npm
+campaign-zeromq: $(VENV)/.test
+	$(BIN)/python -m tests.campaigns.zeromq --minutes $(or $(MINUTES),15) $(if $(SEED),--seed $(SEED)) $(if $(PAGE),--page $(PAGE))
+
 ## [FIRST=1] [MINUTES=15] Nodes under a hard limit of memory are restarted, rebuilt, filled and emptied
 campaign-memory: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.memory --minutes $(or $(MINUTES),15) --seed $(FIRST)

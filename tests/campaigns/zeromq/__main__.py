@@ -1,0 +1,56 @@
+"""Runs the programs of docs/zeromq.md in the lab, while nodes and clients fail. Logs of a failure stay."""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import tempfile
+import time
+from pathlib import Path
+from random import Random, SystemRandom
+
+from tests.campaigns.zeromq.judge import counts
+from tests.campaigns.zeromq.world import CLIENTS, HOSTS, World
+from tests.docs.zeromq_programs import PAGE
+from tests.lab.hosts import Lab
+
+
+def play(world, seconds):
+    began, faults, is_first_round = time.monotonic(), world.draw_round(), True
+    while is_first_round or time.monotonic() < began + seconds:
+        world.wait_for_service()
+        fault = faults.pop()
+        print(f"{time.monotonic() - began:4.0f} s:", fault.func.__name__, *fault.args, flush=True)
+        fault()
+        world.heal()
+        if not faults:
+            faults, is_first_round = world.draw_round(), False
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.campaigns.zeromq", description=__doc__)
+    parser.add_argument("--minutes", type=float, default=15.0, help="0 plays each fault once")
+    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000))
+    parser.add_argument("--page", type=Path, default=PAGE, help="the page with the programs in Python")
+    options = parser.parse_args()
+    directory = Path(tempfile.mkdtemp(prefix="assent-zeromq-"))
+    print(f"seed {options.seed}, logs in {directory}", flush=True)
+    with Lab(directory / "hosts", HOSTS, isolated=True, disk_bytes=1 << 30) as lab:
+        world = World(lab, directory, options.page, Random(options.seed))
+        world.begin()
+        play(world, options.minutes * 60)
+        world.end()
+        complaints = world.complaints()
+    for host in CLIENTS:
+        print(f"{host}:", ", ".join(f"{n} {what}" for what, n in sorted(counts(world.notes(host)).items())))
+    for check, found in complaints.items():
+        print(f"{check}: {len(found)} complaints", *found[:10], sep="\n  ")
+    if any(complaints.values()):
+        return 1
+    shutil.rmtree(directory)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
