@@ -201,10 +201,11 @@ def _accept_global_options(command: click.Command) -> None:
         if name not in ("endpoints", "key_file", "timeout_seconds", "write_out") or taken & set(option.opts):
             continue
         parse = parse_endpoints if name == "endpoints" else None
+        must_be_readable = name == "key_file" and "--fallback-keys" not in taken
         command.params.append(
             click.Option(
                 option.opts,
-                type=option.type,
+                type=click.Path() if must_be_readable else option.type,
                 metavar=option.metavar,
                 default=None,
                 expose_value=False,

@@ -79,7 +79,8 @@ def test_an_archiver_takes_the_copy_too(schedule, monkeypatch):
     assert "copy.key is used" in schedule.run("--continuous").stderr and schedule.asked == ["copy"]
 
 
-def test_a_node_still_refuses_a_key_file_that_it_may_not_read(schedule, monkeypatch):
+@pytest.mark.parametrize("words", ["--keys copy.key node --help", "up --keys copy.key surplus"])
+def test_a_node_still_refuses_a_key_file_that_it_may_not_read(schedule, monkeypatch, words):
     monkeypatch.setattr(os, "access", lambda *_: False)
-    done = CliRunner().invoke(cli, ["--keys", "copy.key", "node", "--help"])
+    done = CliRunner().invoke(cli, words.split())
     assert done.exit_code == exit_codes.USAGE and "not readable" in done.stderr
