@@ -18,7 +18,7 @@ from typing import Any
 from actors import Counters, EndpointUnusable, TransportLimits
 from raft import BaseStateMachine, RaftConfig, Replica, ReplicaSettings, Restorer, WholeRestorer
 
-# With these, every frame fits into a datagram.
+# With these, each frame of a state machine fits into a datagram. A replicated class sends larger ones, too.
 RAFT = RaftConfig(max_append_bytes=32_000, snapshot_chunk_bytes=32_000)
 SETTINGS = ReplicaSettings(raft=RAFT, max_command_bytes=16_000, max_open_bytes=32_000, max_open=256)
 
@@ -111,7 +111,7 @@ class UdpTransport:
     def receive_port(self, port: str) -> list[tuple[bytes, bytes]]:
         frames = []
         try:
-            for _ in range(self.limits.drain_bytes // self.limits.peer_frame_bytes):
+            for _ in range(self.limits.drain_frames):
                 data = self._socket.recv(65_536)
                 if data[:4] == zlib.crc32(data[4:]).to_bytes(4):
                     end = 6 + int.from_bytes(data[4:6])

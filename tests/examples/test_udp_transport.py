@@ -12,9 +12,10 @@ from actors import EndpointUnusable, Transport
 from examples.udp_transport import RAFT, SETTINGS, Counter, UdpTransport, main, parse
 from kvstore.testing.ports import free_ports
 from raft import Replica
-from tests.harness.waiting import WAIT_SECONDS, wait_for
+from tests.harness.waiting import wait_for
 from tests.project.tree import ROOT
 
+WAIT_SECONDS = 300  # each lost command can wait 8 s for its repetition
 SECTION = (ROOT / "docs/reference/raft.md").read_text().split("\n### A transport\n")[1].split("\n## ")[0]
 FIRST_CELLS = " ".join(line.split("|")[1] for line in SECTION.splitlines() if line.startswith("|"))
 MEMBERS = {"limits", *(name for name in vars(Transport) if not name.startswith("_"))}
@@ -90,7 +91,7 @@ def test_each_command_counts_once_on_a_bad_network_and_a_new_member_gets_a_snaps
             for replica in replicas * count:
                 counts.append(len(counts) + 1)
                 replica.propose(bytes(size), timeout_seconds=WAIT_SECONDS, on_applied=applied.append)
-            wait_for(lambda: len(applied) == len(counts))
+            wait_for(lambda: len(applied) == len(counts), seconds=WAIT_SECONDS)
         assert sorted(int(each.outcome()) for each in applied) == counts
         for replica in replicas:
             assert int(replica.read(b"", timeout_seconds=WAIT_SECONDS)) == len(counts)
