@@ -16,7 +16,7 @@ import time, pytest
 def burn(seconds):
     end = time.process_time() + seconds
     while time.process_time() < end: pass
-@pytest.mark.parametrize("number", range(8))
+@pytest.mark.parametrize("number", range(3))
 def test_cheap(number): pass
 def test_waiting(): time.sleep(0.8)
 def test_busy(): burn(0.4)
@@ -51,4 +51,4 @@ def test_a_stale_name_in_the_list_does_no_harm(tmp_path):
         "".join(f"tests/test_a.py::test_{it}\n" for it in ("gone", "busy", "busier"))
     )
     said = run(tmp_path, SUITE, "--collect-only", "-m", "costly")
-    assert said.startswith("tests/test_a.py::test_busy\n\n") and "1/11 tests" in said
+    assert said.startswith("tests/test_a.py::test_busy\n\n") and "1/6 tests" in said
