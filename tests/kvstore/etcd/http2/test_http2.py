@@ -9,11 +9,13 @@ import time
 import h2.config
 import h2.connection
 import h2.events
+import h2.settings
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.etcd.http2.connection import DataReceived, Http2Connection, RequestStarted
+from kvstore.etcd.http2.responses import WINDOW_PING, WINDOW_PING_BYTES
 from tests.kvstore.etcd.http2_client import POST, PREFACE, RESPONSE, SETTINGS, TRAILERS, Frame
 from tests.kvstore.etcd.http2_garbage import Onlooker
 from tests.kvstore.etcd.http2_talks import Conversation
@@ -135,3 +137,41 @@ def test_the_ping_by_which_go_sizes_its_windows_is_answered_at_once():
     client.ping(ping := bytes((2, 4, 16, 16, 9, 14, 7, 7)))
     events = exchange(client, server)[1]
     assert [each.ping_data for each in events if isinstance(each, h2.events.PingAckReceived)] == [ping]
+
+
+def holding_pair():
+    client, server = pair()
+    server.may_hold_pong = True
+    client.send_headers(1, POST)
+    exchange(client, server)
+    server.send_headers(1, RESPONSE)
+    return client, server
+
+
+def pongs(client, server, *pings):
+    for ping in pings:
+        client.ping(ping)
+    events = exchange(client, server)[1]
+    return [each.ping_data for each in events if isinstance(each, h2.events.PingAckReceived)]
+
+
+def test_between_small_messages_one_ping_of_go_may_wait_and_no_other():
+    client, server = holding_pair()
+    assert pongs(client, server, WINDOW_PING, bytes(8)) == [bytes(8)]
+    for wanted in [], [], [WINDOW_PING]:
+        server.send_data(1, bytes(WINDOW_PING_BYTES // 3))
+        assert pongs(client, server) == wanted
+    assert pongs(client, server, WINDOW_PING, WINDOW_PING) == [WINDOW_PING]
+    for wanted in [WINDOW_PING], []:
+        server.answer_window_ping()
+        assert pongs(client, server) == wanted
+
+
+@pytest.mark.parametrize(("window", "size"), [(65_535, WINDOW_PING_BYTES), (100, 200)])
+def test_after_a_large_message_or_a_full_window_no_ping_waits_again(window, size):
+    client, server = holding_pair()
+    client.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: window})
+    assert pongs(client, server, WINDOW_PING) == []
+    server.send_data(1, bytes(size))
+    assert pongs(client, server) == [WINDOW_PING]
+    assert pongs(client, server, WINDOW_PING) == [WINDOW_PING]

@@ -15,9 +15,11 @@ import pytest
 from actors import host_lookup
 from bench.peers.etcd_cluster import call
 from kvstore.etcd.errors import DENIED
+from kvstore.etcd.http2.responses import WINDOW_PING
 from kvstore.etcd.proto.codec import decode
 from kvstore.etcd.proto.json_mapping import from_json
 from kvstore.etcd.proto.messages import PutRequest, RangeRequest, RangeResponse
+from kvstore.etcd.server import http2
 from kvstore.etcd.server.server import Server
 from kvstore.process.listen import AddressUnusable, bind
 from kvstore.process.tls import Certificate, CertificateUnusable
@@ -25,7 +27,7 @@ from tests.actors.backlog import has_room_for
 from tests.actors.name_server import name_server
 from tests.harness.waiting import until
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
-from tests.kvstore.etcd.http2_client import PREFACE, SETTINGS, Frame, request
+from tests.kvstore.etcd.http2_client import PING, PREFACE, SETTINGS, Frame, request
 from tests.kvstore.etcd.real_server import AUTHORITY, CERTIFICATES, name_of, trusting, with_server
 from tests.kvstore.etcd.served_methods import GrpcClient
 
@@ -48,6 +50,25 @@ def test_both_versions_of_http_are_served_at_one_port_though_the_first_bytes_com
 def test_a_crowd_of_clients_finds_room():
     async def scenario(server: Server, port: int) -> None:
         assert has_room_for(4096, server._listener)
+
+    with_server(scenario)
+
+
+@pytest.mark.parametrize("many", [1, 2])
+def test_the_ping_of_go_waits_only_among_many_connections_and_not_for_ever(monkeypatch, many):
+    monkeypatch.setattr(http2, "MANY_CONNECTIONS", many)
+
+    async def scenario(server: Server, port: int) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        frames = Frame(SETTINGS, 0, 0), Frame(PING, 0, 0, WINDOW_PING), Frame(PING, 0, 0, b"any ping")
+        writer.write(PREFACE + b"".join(map(bytes, frames)))
+        has_waited = WINDOW_PING not in await reader.readuntil(b"any ping")
+        assert has_waited == (many == 1)
+        if has_waited:
+            [connection] = server.connections
+            connection._look_for_silence()
+            await reader.readuntil(WINDOW_PING)
+        writer.close()
 
     with_server(scenario)
 
