@@ -75,6 +75,10 @@ class Feed:
         assert self._own is not None
         self._own._take()
 
+    def take_all(self, most_bytes: int) -> list[WatchBatch]:
+        """Takes all that waits in one step, or else nothing. A crowd cannot afford a step for each batch."""
+        return [] if self._own is None else self._own._watch.take_all(most_bytes)
+
     def request_progress(self) -> None:
         assert self._own is not None
         self._own.request_progress()

@@ -21,7 +21,7 @@ log = logging.getLogger("assent.etcd")
 LOOK_SECONDS: Final = 0.1
 MAX_EVENT_BYTES: Final = 32 << 20  # in the queues of watches that lag
 MAX_ANSWER_BYTES: Final = 128 << 20  # beyond this, connections are ended that take nothing
-MAX_COMPARED: Final = 128  # queues in one look, of up to 1024 batches; further ones count in full
+MAX_COMPARED: Final = 128 << 10  # batches in one look; further queues count in full
 STUCK_LOOKS: Final = 20
 MAX_MOVING_BYTES: Final = 512 << 20  # and beyond this, also those that are slow
 SHORT_BYTES: Final = 4 << 20  # of events and answers, while the memory is short
@@ -85,8 +85,10 @@ def _own_bytes(watches: list[Watch]) -> dict[Watch, int]:
     Watches of one range share their batches."""
     seen: set[int] = set()
     added: dict[Watch, int] = {}
+    compared = 0
     for watch in sorted(watches, key=_bytes_of):
-        if len(added) >= MAX_COMPARED:
+        compared += len(watch.queue)
+        if compared > MAX_COMPARED:
             added[watch] = watch.queued_bytes
             continue
         known = len(seen)

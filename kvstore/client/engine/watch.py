@@ -127,6 +127,15 @@ class Watch:
         self.attempt += 1
         self.phase, self.placeless_since = Phase.FULL if self.has_enough else Phase.PLACELESS, now
 
+    def take_all(self, most_bytes: int) -> list[WatchBatch]:
+        """Empties the queue, unless it is larger, or Watches.take() would have more to do than that."""
+        if self.queued_bytes > most_bytes or self.phase is Phase.FULL or self.part is not None:
+            return []
+        batches = list(self.queue)
+        self.queue.clear()
+        self.queued_bytes = 0
+        return batches
+
     def leave_out_own_key(self) -> None:
         """Narrows a tree to the keys below its path. Called while the watch is on no node."""
         self.key, self.range_end = below(self.key)

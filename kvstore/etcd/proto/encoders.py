@@ -135,6 +135,17 @@ class EventWriter:
         # The batches are kept too, so that their id() cannot be reused while they are cached.
         self._recent: dict[int, tuple[WatchBatch, list[bytes], int]] = {}
         self._recent_bytes = 0
+        self._last: tuple[object, bytes] = (None, b"")
+
+    def response(self, header: bytes, watch_id: int, batches: list[WatchBatch]) -> bytes:
+        """Encodes a whole response. Most watches of a crowd need the same one, one after the other."""
+        wanted = header, watch_id, batches
+        if wanted == self._last[0]:
+            return self._last[1]
+        response = events_response(header, watch_id, chain(*map(self.events, batches)), is_cut=False)
+        if len(response) <= MAX_SHARED_BYTES:
+            self._last = wanted, response
+        return response
 
     def events(self, batch: WatchBatch) -> list[bytes]:
         """Encodes each event as a field of a WatchResponse."""

@@ -9,6 +9,7 @@ import re
 import struct
 import zlib
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from kvstore.etcd.errors import INTERNAL, RESOURCE_EXHAUSTED, UNIMPLEMENTED, UNKNOWN, Refusal
@@ -27,6 +28,7 @@ TRAILERS: Final[Headers] = (("grpc-status", "0"), ("grpc-message", ""))
 NO_MESSAGE: Final = Refusal(UNKNOWN, "EOF")
 _HEAD: Final = struct.Struct(">BI")  # compressed flag and length
 HEAD_BYTES: Final = _HEAD.size
+_MAX_SHARED_BYTES: Final = 32 << 10
 _TIMEOUT: Final = re.compile(r"(\d{1,8})([HMSmun])")
 _SECONDS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
 _GZIP_FORMAT: Final = 16 + zlib.MAX_WBITS  # the `wbits` value that selects gzip
@@ -37,6 +39,16 @@ def frame(message: Message | bytes) -> bytes:
     """Frames a message, which may be encoded already, for the data of a stream."""
     data = message if type(message) is bytes else codec.encode(message)  # type: ignore[arg-type]
     return _HEAD.pack(0, len(data)) + data
+
+
+def shared_frame(message: Message | bytes) -> bytes:
+    """Like frame(), but the streams of a crowd get one copy, which they all hold until they have written."""
+    if type(message) is bytes and len(message) <= _MAX_SHARED_BYTES:
+        return _last_frame(message)
+    return frame(message)
+
+
+_last_frame: Final = lru_cache(1)(frame)
 
 
 def frame_of_parts(parts: list[bytes]) -> list[bytes]:

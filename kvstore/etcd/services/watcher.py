@@ -22,6 +22,7 @@ from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal
 from kvstore.etcd.feeds import Feed, SharedFeed
 from kvstore.etcd.identity import NO_DEADLINE
 from kvstore.etcd.method import Caller
+from kvstore.etcd.pauses import Pause
 from kvstore.etcd.proto.encoders import events_response
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchResponse
 from kvstore.etcd.proxy import Proxy
@@ -42,6 +43,10 @@ CROWD: Final = 32  # watches of one range at this proxy; fewer never pause
 PAUSE_SECONDS_PER_WATCH: Final = 0.001
 MAX_PAUSE_SECONDS: Final = 0.25
 MAX_BUSY_PAUSE_SECONDS: Final = 1.0  # after a message with MANY_WAITING revisions
+# The pause of a large crowd also follows the time that its last message has saved: a fan-out for each
+# revision but one. So it grows while changes come too fast for a fan-out each, and shrinks when they do not.
+LARGE_CROWD: Final = 250
+PAUSE_PER_SAVING: Final = 3
 SMALL_BYTES: Final = 16 << 10
 PAST_BYTES: Final = 64 << 10  # a watch with a longer past is not for a shared watch
 PREVIOUS_AT_ONCE: Final = 32  # former records that a watch reads side by side
@@ -66,6 +71,7 @@ class Outlet:
         self._writes = 0  # that wait for the client to read
         self._written = asyncio.Event()
         self._queue = asyncio.Lock()  # of the watches that have events to send
+        self._queued = 0
         # Held over all fragments of a response: clients have one buffer, and drop what comes between.
         self.turn = asyncio.Lock()
         self.limit: float = float("inf")  # watches hold back later revisions, until `released` is set
@@ -80,14 +86,22 @@ class Outlet:
             self._writes -= 1
             self._written.set()
 
+    @property
+    def is_contended(self) -> bool:
+        return bool(self._writes or self._queued)
+
     async def await_room(self) -> None:
         """Waits until no response waits for the client, so that one that does not read costs one response.
 
         The watches go on in the order in which they came. Otherwise one could keep the stream for itself."""
-        async with self._queue:
-            while self._writes:
-                self._written.clear()
-                await self._written.wait()
+        self._queued += 1
+        try:
+            async with self._queue:
+                while self._writes:
+                    self._written.clear()
+                    await self._written.wait()
+        finally:
+            self._queued -= 1
 
     async def send(self, response: WatchResponse) -> None:
         async with self.turn:
@@ -163,8 +177,8 @@ class Watcher:
         self._cancel_reason: str | None = None  # set once it is cancelled
         self._has_ended = False
         self._range = request.key, request.range_end, request.prev_kv
-        self._paused_until = 0.0
-        self._pause: asyncio.Future[None] | None = None  # while it lasts
+        self._pause: Pause | None = None  # after the last message
+        self._waiter: asyncio.Future[None] | None = None  # for its end
         self._told_at = monotonic()
         self._reminder: asyncio.TimerHandle | None = None
         self._telling: asyncio.Future[None] | None = None
@@ -216,9 +230,11 @@ class Watcher:
         outlet = self._outlet
         has_paused = False
         if batch.events:
-            if has_paused := (seconds := self._paused_until - monotonic()) > 0:
-                await self._wait_out(seconds)
-            await outlet.await_room()
+            if self._pause is not None and not self._pause.is_over:
+                has_paused, self._waiter = True, self._pause.waiter()
+                await self._waiter
+            if outlet.is_contended:
+                await outlet.await_room()
         while batch.revision > outlet.limit:
             self._reach(batch.revision - 1)
             await outlet.released.wait()
@@ -237,19 +253,15 @@ class Watcher:
             if self._request.progress_notify:
                 self._tell_progress()
 
-    async def _wait_out(self, seconds: float) -> None:
-        loop = asyncio.get_running_loop()
-        self._pause, timer = loop.create_future(), loop.call_later(seconds, self._end_pause)
-        try:
-            await self._pause
-        finally:
-            self._pause = None
-            timer.cancel()
+    def _begin_pause(self, crowd: int, revisions: int) -> None:
+        most_seconds = MAX_PAUSE_SECONDS if revisions < MANY_WAITING else MAX_BUSY_PAUSE_SECONDS
+        stretch = PAUSE_PER_SAVING * (revisions - 1) if crowd >= LARGE_CROWD else 0
+        self._pause = self._proxy.pauses.join(min(crowd * PAUSE_SECONDS_PER_WATCH, most_seconds), stretch)
 
     def _end_pause(self) -> None:
-        self._paused_until = 0.0
-        if self._pause is not None and not self._pause.done():
-            self._pause.set_result(None)
+        self._pause = None
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
 
     def _with_waiting(self, batch: WatchBatch, has_paused: bool) -> list[WatchBatch]:
         """Adds the revisions that go into the same response: those of the past, as in etcd, or all that wait
@@ -258,6 +270,8 @@ class Watcher:
         queue, last = feed.waiting, self._outlet.limit
         if len(queue) < MANY_WAITING and not has_paused:
             last = min(feed.past_revision, last)
+        if len(queue) < MAX_REVISIONS and queue[-1].revision <= last and all(map(_events_of, queue)):
+            batches += feed.take_all(TURN_BYTES - size_bytes)
         while queue and queue[0].events and queue[0].revision <= last and len(batches) < MAX_REVISIONS:
             size_bytes += size_bytes_of(queue[0])
             is_past = queue[0].revision <= feed.past_revision or feed.is_rewound
@@ -287,19 +301,21 @@ class Watcher:
         ):
             await logins.learn_up_to(revision)
             await self.judge()
-        header = self._proxy.encoded_header(revision)
-        events = [*chain(*map(self._proxy.event_writer.events, batches))]
+        header, size_bytes = self._proxy.encoded_header(revision), 0
         if self._request.fragment or outlet.turn.locked():
+            events = [*chain(*map(self._proxy.event_writer.events, batches))]
+            size_bytes = sum(map(len, events))
             async with outlet.turn:
                 for response in self._responses(header, events) if self._cancel_reason is None else ():
                     await outlet.write(response)
         elif self._cancel_reason is None:  # one message needs no lock, and this is the hot path
-            await outlet.write(events_response(header, self.number, events, is_cut=False))
+            response = self._proxy.event_writer.response(header, self.number, batches)
+            size_bytes = len(response) - len(header)
+            await outlet.write(response)
         self._told_at = monotonic()
         crowd = self._proxy.watch_counts.crowds[self._range]
-        if crowd >= CROWD and not self._feed.waiting and sum(map(len, events)) < SMALL_BYTES:
-            most_seconds = MAX_PAUSE_SECONDS if len(batches) < MANY_WAITING else MAX_BUSY_PAUSE_SECONDS
-            self._paused_until = self._told_at + min(crowd * PAUSE_SECONDS_PER_WATCH, most_seconds)
+        if crowd >= CROWD and not self._feed.waiting and size_bytes < SMALL_BYTES:
+            self._begin_pause(crowd, len(batches))
 
     async def _with_previous(self, batch: WatchBatch) -> WatchBatch:
         """Reads the former records that a node has left out because there were too many."""

@@ -107,8 +107,8 @@ def test_a_stream_that_is_not_read_has_one_response_encoded_however_many_watches
         stream, witness, encoded = proxy.converse("Watch/Watch"), proxy.converse("Watch/Watch"), []
         for each in (*[stream] * 5, witness):
             await created(each, key=b"a")
-        events = proxy.proxy.event_writer.events
-        proxy.proxy.event_writer.events = lambda batch: encoded.append(batch) or events(batch)
+        response = proxy.proxy.event_writer.response
+        proxy.proxy.event_writer.response = lambda *parts: encoded.append(parts) or response(*parts)
         stream.can_read.clear()
         await put(proxy, b"a")
         await witness.next()
@@ -133,6 +133,7 @@ def test_watches_of_one_range_count_their_shared_events_once():
     sharing = [watch_of(batches[first:]) for first in (0, 0, 4)]
     assert sum(unread._own_bytes(sharing).values()) == 1000
     assert sum(unread._own_bytes([*sharing, watch_of([object(), *batches[8:]])]).values()) == 1100
+    assert sum(unread._own_bytes([watch_of(batches) for _ in range(3000)]).values()) == 1000
 
 
 def test_watches_that_are_behind_take_turns_on_their_stream(monkeypatch):

@@ -1,6 +1,7 @@
 """What many clients of a proxy share: renewals, and the messages of a crowd of watches."""
 
 import asyncio
+from itertools import count
 from unittest.mock import Mock
 
 import pytest
@@ -17,6 +18,7 @@ from kvstore.etcd.proto.messages import (
 )
 from kvstore.etcd.services import watcher
 from kvstore.protocol.leases import keepalive_body
+from tests.harness.waiting import until
 from tests.kvstore.etcd.called_proxy import with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 from tests.kvstore.etcd.watch_calls import created, put, revisions_until
@@ -153,6 +155,31 @@ def test_a_crowd_gets_the_first_change_at_once_and_the_next_ones_together(long_p
         assert (await first.next()).header.revision == later[-1]
         second.ask(WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
         assert (await second.next()).canceled
+
+    with_proxy(scenario)
+
+
+async def sizes_until(stream, last):
+    """Ends the pause, and returns the number of events in each message."""
+    stream.ask(WatchRequest(progress_request=WatchProgressRequest()))
+    answers = [await stream.next()]
+    while answers[-1].header.revision < last:
+        answers.append(await stream.next())
+    return [len(each.events) for each in answers]
+
+
+def test_a_fan_out_that_outlasts_the_pause_does_not_use_it_up(long_pause, monkeypatch):
+    async def scenario(proxy):
+        streams = await crowd(proxy, 5)
+        # By this clock, each message takes longer than a whole pause.
+        monkeypatch.setattr(watcher, "monotonic", count(0, 2 * HOUR).__next__)
+        watches = [each for each in proxy.proxy.client.lowlevel.watches.active() if each.range_end == b"b"]
+        for _ in range(10):
+            last = await put(proxy, b"a")
+            await until(lambda last=last: all(each.next_revision > last for each in watches))
+            await proxy.proxy.logins.learn_up_to(last)
+            await until(lambda: not any(each.answers.empty() for each in streams))
+        assert [await sizes_until(stream, last) for stream in streams] == [[1, 9]] * 5
 
     with_proxy(scenario)
 

@@ -94,3 +94,15 @@ def test_events() -> None:
             events = writer.events(batch)
             response = events_response(encoded_header, number, events, is_cut=number % 2 == 1)
             assert response == encode(expected)
+
+
+def test_a_response_is_shared_only_by_watches_that_need_the_same() -> None:
+    rng, writer = Random(3), EventWriter()
+    known = [WatchBatch(9, [Event(0, b"a", value, 9, 9, 1, 0, None)]) for value in (b"x", b"y")]
+    for _ in range(200):
+        header, number = HeaderWriter(7, 8, rng.randint(1, 2)).header(9), rng.randrange(2)
+        batches = rng.choices(known, k=rng.randint(1, 2))
+        events = [event for batch in batches for event in writer.events(batch)]
+        response = writer.response(header, number, batches)
+        assert response == events_response(header, number, events, is_cut=False)
+        assert writer.response(header, number, [*batches]) is response

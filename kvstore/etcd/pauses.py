@@ -1,0 +1,60 @@
+"""The pauses of a crowd of watches, during which its events gather.
+
+A pause begins when the whole fan-out is over. If each watch counted from its own message, a long fan-out
+would use up the pause, and leave the proxy no time for the writes that are to fill the next message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from time import monotonic
+from typing import Final
+
+MAX_SECONDS: Final = 1.0  # up to which a pause follows the duration of its fan-out
+
+
+class Pause:
+    """Shared by the watches that have sent alike in one iteration of the event loop."""
+
+    def __init__(self, least_seconds: float, stretch: int) -> None:
+        self.is_over = False
+        self._least_seconds = least_seconds
+        self._stretch = stretch
+        self._sent_at = monotonic()
+        self._waiters: list[asyncio.Future[None]] = []
+        self._loop = asyncio.get_running_loop()
+
+    def waiter(self) -> asyncio.Future[None]:
+        """Returns a future for the end of the pause. Its owner may end it sooner."""
+        self._waiters.append(self._loop.create_future())
+        return self._waiters[-1]
+
+    def begin(self) -> None:
+        stretched = min(self._stretch * (monotonic() - self._sent_at), MAX_SECONDS)
+        self._loop.call_later(max(self._least_seconds, stretched), self._end)
+
+    def _end(self) -> None:
+        self.is_over = True
+        for waiter in self._waiters:
+            if not waiter.done():
+                waiter.set_result(None)
+        self._waiters.clear()
+
+
+class Pauses:
+    """Owned by the proxy."""
+
+    def __init__(self) -> None:
+        self._open: dict[tuple[float, int], Pause] = {}
+
+    def join(self, least_seconds: float, stretch: int) -> Pause:
+        """Returns the pause of a watch that has just sent. It is to last `stretch` fan-outs."""
+        terms = least_seconds, stretch
+        if terms not in self._open:
+            self._open[terms] = Pause(*terms)
+            asyncio.get_running_loop().call_soon(self._close, terms)
+        return self._open[terms]
+
+    def _close(self, terms: tuple[float, int]) -> None:
+        # The connections write in this iteration, so the fan-out is over in the next one.
+        asyncio.get_running_loop().call_soon(self._open.pop(terms).begin)
