@@ -32,9 +32,9 @@ campaign-%:
 campaign-model: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.model
 
-## [PICKS=24] Every disk fault at every point of the write path, on real files; some minutes
+## [PICKS=24] [FIRST=1] Every disk fault at every point of the write path, on real files; some minutes
 campaign-faults: $(VENV)/.test
-	$(BIN)/python -m tests.faults --picks $(PICKS) --jobs $(WORKERS)
+	$(BIN)/python -m tests.faults --picks $(PICKS) --first $(FIRST) --jobs $(WORKERS)
 
 ## [MINUTES=5] [SEED=N] [CLUSTER=1] Real nodes lose disks, volumes and links at random, with seeds
 ## or with --cluster; needs namespaces
@@ -77,14 +77,14 @@ campaign-forming: $(VENV)/.test
 campaign-endurance: $(VENV)/.test
 	$(BIN)/python -m tests.endurance --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED)) $(if $(PLANT),--plant)
 
-## [DISASTERS=50] [STORIES=20] Destroy a cluster under load and restore it from its archive, 20 s each;
-## each story of a minute draws copied disks, old volumes that return, and a second archive
+## [DISASTERS=50] [STORIES=20] [SEED=N] Destroy a cluster under load and restore it from its archive,
+## 20 s each; each story of a minute draws copied disks, old volumes that return, and a second archive
 campaign-disasters: $(VENV)/.test
-	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50) --stories $(or $(STORIES),20)
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),50) --stories $(or $(STORIES),20) $(if $(SEED),--seed $(SEED))
 
-## [DISASTERS=9] The same with a real S3 server that is killed and slowed; needs micromamba
+## [DISASTERS=9] [SEED=N] The same with a real S3 server that is killed and slowed; needs micromamba
 campaign-s3: $(VENV)/.test $(VENV)/seaweed/bin/weed
-	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),9) --weed $(VENV)/seaweed/bin/weed
+	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),9) --weed $(VENV)/seaweed/bin/weed $(if $(SEED),--seed $(SEED))
 
 ## One user exhausts each limit of a node and of a proxy while another one works; some minutes
 campaign-greed: $(VENV)/.test
@@ -96,10 +96,11 @@ campaign-schedules: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.schedules --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED))
 	ASSENT_IDLE_SECONDS=70 $(BIN)/python -m pytest -s -o faulthandler_timeout=600 tests/kvstore/recipes/schedules/test_schedule.py -k idle
 
-## [SEEDS=100] Each recipe against a plain model of its guarantee, while programs are paused, cut off
-## and cancelled; up to half an hour
+## [SEEDS=100] [FIRST=1] Each recipe against a plain model of its guarantee, while programs are paused,
+## cut off and cancelled; up to half an hour
 campaign-recipes: $(VENV)/.test
-	ASSENT_WORLD_SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) tests/kvstore/recipes/promises
+	ASSENT_FIRST_SEED=$(FIRST) ASSENT_WORLD_SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) \
+	  tests/kvstore/recipes/promises
 
 ## [SECONDS=30] [FIRST=1] Send garbage to every socket of a cluster under load, for a minute; then
 ## search for habits of well-formed ZeroMQ clients that do harm
@@ -135,11 +136,11 @@ campaign-coverage: $(VENV)/.test
 	  tests/kvstore/node/test_*_cluster.py tests/kvstore/node/test_members.py tests/kvstore/backup \
 	  tests/kvstore/cli/admin/test_disk.py tests/kvstore/cli/serve/test_refused_directories.py
 
-## Compare the answers of Assent with those of a real etcd, also to random calls; then etcdctl
+## [SEED=N] Compare the answers of Assent with those of a real etcd, also to random calls; then etcdctl
 ## uses a cluster whose leaders are killed; three minutes; needs etcd's binary, which make
 ## installs on x86-64 Linux
 campaign-etcd: $(VENV)/.test
-	$(BIN)/python -m tests.etcd
+	$(BIN)/python -m tests.etcd $(if $(SEED),--seed $(SEED))
 
 ## The tests of two client libraries of etcd, etcd3gw and tooz, before a cluster whose leaders
 ## are killed; three minutes
@@ -210,9 +211,10 @@ campaign-pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
 	for each in $(PYTHONS); do echo "Python $$each"; \
 	  $(VENV)/pythons/$$each/bin/python -m pytest tests/cluster/test_short_tour.py || exit; done
 
-## Measure stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and 40 of disk
+## [SHAPES=keys] Measure stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and
+## 40 of disk
 campaign-large: $(VENV)/.run
-	$(BIN)/python -m bench.large
+	$(BIN)/python -m bench.large $(if $(SHAPES),--shapes $(SHAPES) --results build/large.json)
 
 ## Measure the figures of bench/README.md; up to two hours
 # If a program misses its target, the others still run. The table at the end shows it.

@@ -15,6 +15,7 @@ from kvstore.node.config.settings import ROWS
 from kvstore.protocol.metric_names import JOB_SERIES, SERIES
 from kvstore.protocol.operations import READS, WRITES, Needs
 from kvstore.remedies import REMEDIES
+from tests.campaigns.qualify import runs
 from tests.project.tree import ROOT
 
 NEEDS = {
@@ -162,6 +163,10 @@ def codes(page):
     return with_table(page, "| code | reason | what to do |", rows(of_node, 2))
 
 
+def last_runs(page):
+    return with_table(page, "| run | release | result | commit | options | minutes |", lambda _: runs.rows())
+
+
 def schema(text):
     helpers = (ROOT / "deploy/helm/templates/_helpers.tpl").read_text(encoding="utf-8")
     [line] = re.findall(r"\$own := .*", helpers)
@@ -187,6 +192,7 @@ def _rule(row):
 
 
 FILES = {
+    "docs/campaigns.md": last_runs,
     "docs/cli.md": commands,
     "docs/reference/exit-codes.md": codes,
     "docs/reference/metrics.md": metrics,

@@ -27,7 +27,9 @@ def main() -> int:
         return 0
     began = time.monotonic()
     tasks = [
-        (point, Effort(arguments.picks, seed)) for seed in range(1, arguments.seeds + 1) for point in POINTS
+        (point, Effort(arguments.picks, seed))
+        for seed in range(arguments.first, arguments.first + arguments.seeds)
+        for point in POINTS
     ]
     with ProcessPoolExecutor(arguments.jobs, mp_context=get_context("spawn")) as pool:
         done = list(pool.map(run_quietly, tasks))
@@ -51,6 +53,7 @@ def parsed() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description="The fault matrix of the disk side.")
     parser.add_argument("--picks", type=int, default=24, help="moments of each point, for each column")
     parser.add_argument("--seeds", type=int, default=1, help="so many times, with another chance each")
+    parser.add_argument("--first", type=int, default=1, help="the first of these seeds")
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--write", action="store_true", help="only record and print what is promised")
     return parser.parse_args()

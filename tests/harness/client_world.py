@@ -30,7 +30,8 @@ from kvstore.client import AsyncClient
 from kvstore.errors import AssentError
 from tests.harness.memory_cluster import DATE, MemoryCluster
 
-SEEDS = range(int(os.environ.get("ASSENT_WORLD_SEEDS", 2)))
+FIRST = int(os.environ.get("ASSENT_FIRST_SEED", 0))
+SEEDS = range(FIRST, FIRST + int(os.environ.get("ASSENT_WORLD_SEEDS", 2)))
 ENDPOINT = "ipc:///memory/n1/client"
 DELAY_SECONDS = (0.0005, 0.004)  # of a frame
 LONGEST_FAULT_SECONDS = 7.0
