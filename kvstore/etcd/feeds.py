@@ -67,6 +67,11 @@ class Feed:
         return self._own._watch.queue
 
     @property
+    def waiting_bytes(self) -> int:
+        """The size of the queue of its own watch."""
+        return 0 if self._own is None else self._own._watch.queued_bytes
+
+    @property
     def is_rewound(self) -> bool:
         """Tells whether it has lost its queue for lack of memory, and so may lose the next page, too."""
         return self._own is not None and self._own._watch.is_rewound

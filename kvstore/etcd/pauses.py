@@ -10,7 +10,12 @@ import asyncio
 from time import monotonic
 from typing import Final
 
+from kvstore.etcd.feeds import Feed
+
 MAX_SECONDS: Final = 1.0  # up to which a pause follows the duration of its fan-out
+# A burst ends the pause long before the queues overflow, after which each watch would read the history.
+ENOUGH_BYTES: Final = 64 << 10
+LOOK_SECONDS: Final = 0.1
 
 
 class Pause:
@@ -21,24 +26,34 @@ class Pause:
         self._least_seconds = least_seconds
         self._stretch = stretch
         self._sent_at = monotonic()
-        self._waiters: list[asyncio.Future[None]] = []
+        self._waiters: dict[asyncio.Future[None], Feed] = {}
         self._loop = asyncio.get_running_loop()
 
-    def waiter(self) -> asyncio.Future[None]:
+    def waiter(self, feed: Feed) -> asyncio.Future[None]:
         """Returns a future for the end of the pause. Its owner may end it sooner."""
-        self._waiters.append(self._loop.create_future())
-        return self._waiters[-1]
+        waiter: asyncio.Future[None] = self._loop.create_future()
+        self._waiters[waiter] = feed
+        return waiter
 
     def begin(self) -> None:
         stretched = min(self._stretch * (monotonic() - self._sent_at), MAX_SECONDS)
         self._loop.call_later(max(self._least_seconds, stretched), self._end)
+        self._look()
+
+    def _look(self) -> None:
+        if not self.is_over:
+            self._wake([each for each, feed in self._waiters.items() if feed.waiting_bytes >= ENOUGH_BYTES])
+            self._loop.call_later(LOOK_SECONDS, self._look)
 
     def _end(self) -> None:
         self.is_over = True
-        for waiter in self._waiters:
+        self._wake([*self._waiters])
+
+    def _wake(self, waiters: list[asyncio.Future[None]]) -> None:
+        for waiter in waiters:
+            del self._waiters[waiter]
             if not waiter.done():
                 waiter.set_result(None)
-        self._waiters.clear()
 
 
 class Pauses:

@@ -43,10 +43,9 @@ CROWD: Final = 32  # watches of one range at this proxy; fewer never pause
 PAUSE_SECONDS_PER_WATCH: Final = 0.001
 MAX_PAUSE_SECONDS: Final = 0.25
 MAX_BUSY_PAUSE_SECONDS: Final = 1.0  # after a message with MANY_WAITING revisions
-# The pause of a large crowd also follows the time that its last message has saved: a fan-out for each
-# revision but one. So it grows while changes come too fast for a fan-out each, and shrinks when they do not.
+# After a message with several revisions, a large crowd also pauses for a multiple of its fan-out's duration.
 LARGE_CROWD: Final = 250
-PAUSE_PER_SAVING: Final = 3
+PAUSE_PER_FAN_OUT: Final = 5
 SMALL_BYTES: Final = 16 << 10
 PAST_BYTES: Final = 64 << 10  # a watch with a longer past is not for a shared watch
 PREVIOUS_AT_ONCE: Final = 32  # former records that a watch reads side by side
@@ -231,8 +230,9 @@ class Watcher:
         has_paused = False
         if batch.events:
             if self._pause is not None and not self._pause.is_over:
-                has_paused, self._waiter = True, self._pause.waiter()
+                has_paused, self._waiter = True, self._pause.waiter(self._feed)
                 await self._waiter
+                self._pause = None
             if outlet.is_contended:
                 await outlet.await_room()
         while batch.revision > outlet.limit:
@@ -255,7 +255,7 @@ class Watcher:
 
     def _begin_pause(self, crowd: int, revisions: int) -> None:
         most_seconds = MAX_PAUSE_SECONDS if revisions < MANY_WAITING else MAX_BUSY_PAUSE_SECONDS
-        stretch = PAUSE_PER_SAVING * (revisions - 1) if crowd >= LARGE_CROWD else 0
+        stretch = PAUSE_PER_FAN_OUT if crowd >= LARGE_CROWD and revisions > 1 else 0
         self._pause = self._proxy.pauses.join(min(crowd * PAUSE_SECONDS_PER_WATCH, most_seconds), stretch)
 
     def _end_pause(self) -> None:

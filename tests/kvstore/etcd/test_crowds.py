@@ -198,6 +198,17 @@ def test_a_watch_that_could_not_send_all_that_waits_does_not_pause(long_pause, m
     with_proxy(scenario)
 
 
+def test_a_burst_ends_the_pause_before_the_queues_overflow(long_pause):
+    async def scenario(proxy):
+        streams = await crowd(proxy, 3)
+        for values in [b""], [b"", bytes(64 << 10)], [b""]:
+            revisions = [await put(proxy, b"a", value) for value in values]
+            for stream in streams:
+                assert await revisions_until(stream, revisions[-1]) == revisions
+
+    with_proxy(scenario)
+
+
 def test_a_pause_ends_by_itself(monkeypatch):
     monkeypatch.setattr(watcher, "CROWD", 3)
     monkeypatch.setattr(watcher, "PAUSE_SECONDS_PER_WATCH", 0.02)

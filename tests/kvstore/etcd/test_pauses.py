@@ -16,12 +16,12 @@ from kvstore.etcd.services.watcher import Watcher
     [
         pytest.param(1000, 1, 5.0, 0.25, id="a lone change"),
         pytest.param(100, 20, 5.0, 0.1, id="a small crowd"),
-        pytest.param(300, 5, 0.001, 0.3, id="a quick fan-out"),
-        pytest.param(300, 3, 0.1, 0.6, id="a slow fan-out"),
+        pytest.param(300, 50, 0.03, 0.3, id="a quick fan-out"),
+        pytest.param(300, 3, 0.1, 0.5, id="a slow fan-out"),
         pytest.param(300, 20, 5.0, 1.0, id="the limit"),
     ],
 )
-def test_a_crowd_has_one_timer_after_its_last_write(crowd, revisions, fan_out_seconds, pause_seconds):
+def test_a_crowd_has_one_pause_after_its_last_write(crowd, revisions, fan_out_seconds, pause_seconds):
     written = []
 
     async def scenario():
@@ -35,4 +35,4 @@ def test_a_crowd_has_one_timer_after_its_last_write(crowd, revisions, fan_out_se
         return [each.args[0] for each in timers.call_args_list]
 
     with patch.object(pauses, "monotonic", lambda: sum(written)):
-        assert asyncio.run(scenario()) == [pytest.approx(pause_seconds)]
+        assert asyncio.run(scenario()) == [pytest.approx(pause_seconds), pauses.LOOK_SECONDS]
