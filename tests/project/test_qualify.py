@@ -1,12 +1,12 @@
 """`make qualify`, on a repository whose campaigns are one line each."""
 
+import re
 import subprocess
 
 import pytest
 
 from tests.campaigns.qualify import __main__ as qualify
 from tests.campaigns.qualify import runs
-from tests.project.test_workflow import TARGETS
 
 MAKEFILE = """
 bad:
@@ -87,7 +87,7 @@ def test_a_run_that_does_not_end_fails(ran, tmp_path, monkeypatch):
 def test_each_campaign_runs_and_gets_only_options_that_it_has():
     commands = runs.commands(seed=7)
     targets = {target for target, *_ in commands.values()} | {f"campaign-{each}" for each in runs.LEFT_OUT}
-    assert targets == {"sim", "lab"} | {each for each in TARGETS if each.startswith("campaign-")}
+    assert targets == {"sim", "lab", *re.findall(r"(?m)^(campaign-\w+):", runs.RULES)}
     assert commands["endurance"] == ["campaign-endurance", "MINUTES=120", "SEED=7"]
     assert {*runs.recorded(), *" ".join(runs.NEEDS.values()).split()} <= set(commands)
     for name, options in runs.OPTIONS.items():
