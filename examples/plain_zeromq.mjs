@@ -52,7 +52,8 @@ export async function request(op, fields) {
 
 /** Puts a value, also through a failover. The condition makes a late attempt fail. */
 export async function ensure(key, value, lease = 0) {
-  while (true) {
+  const deadline = performance.now() + 60000;
+  while (performance.now() < deadline) {
     const old = await request("get", { key });
     if (old.value === value && old.lease === lease) return;
     try {
@@ -62,6 +63,7 @@ export async function ensure(key, value, lease = 0) {
       if (!["outcome_unknown", "condition_failed"].includes(failure.error)) throw failure;
     }
   }
+  throw Object.assign(new Error("no put was confirmed"), { error: "timeout" });
 }
 
 /** Returns all records of a prefix, and the revision at which they were read. */

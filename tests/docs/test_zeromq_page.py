@@ -10,6 +10,7 @@ import sys
 from contextlib import contextmanager
 
 import pytest
+import zmq
 
 from kvstore.client import Client
 from kvstore.gateway.json.operations import OPERATIONS
@@ -175,3 +176,49 @@ def test_two_calls_leave_a_dead_node_and_a_lock_ignores_a_final_slash_and_data(t
             client.put("/job/data", "the client")
             lock.release()
             assert printed("held") == ["held after the client"]
+
+
+# A second passes whenever the program reads its clock.
+ENSURE_IN_PYTHON = """
+import itertools
+NODES[:], time.monotonic = ["ENDPOINT"], itertools.count().__next__
+try:
+    ensure("/a", "1")
+except Failed as error:
+    request("ended", reason=error.args[0])
+"""
+ENSURE_IN_JAVASCRIPT = """
+import { NODES, ensure, request } from "./plain_zeromq.mjs";
+NODES.splice(0, 3, "ENDPOINT");
+let now = 0;
+performance.now = () => (now += 1000);
+await ensure("/a", "1").catch((failure) => request("ended", { reason: failure.error }));
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("language", ["python", pytest.param("js", marks=needs_node)])
+def test_ensure_gives_up_if_gets_work_and_no_put_arrives(tmp_path, request, language):
+    if language == "python":
+        command, code = [sys.executable, tmp_path / "a.py"], definitions(PAGE) + ENSURE_IN_PYTHON
+    else:
+        command, code = ["node", request.getfixturevalue("project") / "a.mjs"], ENSURE_IN_JAVASCRIPT
+        shutil.copy(MODULE, command[-1].parent)
+    answers = {
+        "get": {"ok": True, "value": None, "lease": 0, "mod_revision": 0},
+        "put": {"error": "outcome_unknown"},
+    }
+    with zmq.Context() as context, context.socket(zmq.REP) as node:
+        node.linger, node.rcvtimeo = 0, int(COMMAND_SECONDS * 1000)
+        node.bind("tcp://127.0.0.1:*")
+        command[-1].write_text(code.replace("ENDPOINT", node.last_endpoint.decode()))
+        with subprocess.Popen(command) as program:
+            try:
+                asked = [node.recv_json()]
+                while asked[-1]["op"] in answers and len(asked) < 100:
+                    node.send_json(answers[asked[-1]["op"]])
+                    asked.append(node.recv_json())
+            finally:
+                program.kill()
+    assert [each["op"] for each in asked[:4]] == ["get", "put"] * 2
+    assert asked[-1] == {"op": "ended", "reason": "timeout"}
