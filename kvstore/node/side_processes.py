@@ -32,6 +32,7 @@ log = logging.getLogger("assent.processes")
 
 AGAIN_SECONDS: Final = 1.0  # until it is started again; twice as long each time if it ends at once
 MAX_AGAIN_SECONDS: Final = 60.0
+_LAUNCH_SECONDS: Final = 10.0  # then the node goes on without waiting
 _STOP_SECONDS: Final = 3.0  # then it is killed
 
 
@@ -77,12 +78,16 @@ class SideProcess:
             self._write_key(guard.keys)
             guard.followers.append(self._write_key)
         self._lifeline, self._held_open = os.pipe()
+        self._is_launched = threading.Event()
         self._is_ending = threading.Event()
         self._process: subprocess.Popen[bytes] | None = None
         self._thread = threading.Thread(target=self._watch_over, name=command, daemon=True)
 
     def __enter__(self) -> SideProcess:
         self._thread.start()
+        # Between fork and exec, the child has all descriptors of the node. If the node closed the lock of its
+        # data directory meanwhile, it could not take it again, and would end.
+        self._is_launched.wait(_LAUNCH_SECONDS)
         return self
 
     def __exit__(
@@ -119,8 +124,10 @@ class SideProcess:
                     pass_fds=self._inherited,
                     process_group=0,
                 )
+                self._is_launched.set()
                 ended = f"code={self._process.wait()}"
             except OSError as error:
+                self._is_launched.set()
                 ended = f"reason={error.strerror!r}"
             if self._is_ending.is_set():
                 return
