@@ -178,9 +178,15 @@ class Campaign:
         ended = self.run([*ASSENT, "--keys", "root.key", "--timeout", "10", "-w", "json", "doctor"])
         return list(json.loads(ended.output)["findings"]) if ended.output else []
 
+    def _with_rebuilds(self, truth: Truth) -> Truth:
+        """`doctor` has to warn for a day once two nodes have been rebuilt."""
+        is_due = len(self.deployment.lost_disks) > 1
+        return truth._replace(wrong=(*truth.wrong, "rebuilds")) if is_due else truth
+
     def see_doctor_say(self, truth: Truth) -> None:
         """Waits until `doctor` has noticed a change."""
         findings: list[dict[str, str]] = []
+        truth = self._with_rebuilds(truth)
 
         def lacking() -> str:
             findings[:] = self._findings()
@@ -196,7 +202,7 @@ class Campaign:
         until = self.calls.now + seconds
         while (left_seconds := until - self.calls.now) > 0:
             self.pause(min(left_seconds, self.times.seconds(0.25, least=3)))
-            self.complain(self.doctor.look(self._findings(), truth))
+            self.complain(self.doctor.look(self._findings(), self._with_rebuilds(truth)))
 
     def see_all_well(self) -> None:
         """Waits until `doctor` says ok, each busy client has worked again, and the queue has lost no job."""
