@@ -16,7 +16,7 @@ from tests.project.tree import ROOT
 REPOSITORY = "/repository"
 # The options of nsenter, and the names of their namespaces in /proc.
 NAMESPACES = {"mount": "mnt", "net": "net", "pid": "pid", "ipc": "ipc", "uts": "uts", "cgroup": "cgroup"}
-ENDING_SECONDS = 180
+ENDING_SECONDS = 900  # the keeper deletes gigabytes of small files
 
 
 class Lab:
