@@ -1,14 +1,18 @@
-"""What a node gives the processes beside it: a key that nobody else can open, and no needless --insecure."""
+"""What a node gives the processes beside it: a private key, no needless --insecure, and none of its locks."""
 
 from __future__ import annotations
 
 import os
 import stat
+import subprocess
+import threading
+import time
 
 import pytest
 
 from kvstore.node import side_processes
 from kvstore.node.config.settings import load_settings
+from raft.disk.file_system import OsFiles
 from tests.kvstore.node.least_settings import ENOUGH
 
 
@@ -21,11 +25,31 @@ def test_a_key_file_has_no_name_even_if_python_lacks_files_in_memory(monkeypatch
 
 def test_a_public_page_does_not_make_the_proxy_insecure(monkeypatch: pytest.MonkeyPatch) -> None:
     commands = {}
-    monkeypatch.setattr(
-        side_processes.SideProcess, "_watch_over", lambda self: commands.update({self._name: self._command})
-    )
+
+    def refuse(command, **options):
+        commands[command[command.index("kvstore.cli") + 1]] = command
+        raise OSError
+
+    monkeypatch.setattr(subprocess, "Popen", refuse)
     flags = {"etcd": "127.0.0.1:2379", "http": "0.0.0.0:7301", "http_public": True}
     settings = load_settings({**ENOUGH, **flags}, {})
     with side_processes.etcd_process(settings, None), side_processes.http_process(settings, None):
         pass
     assert "--insecure" in commands["http"] and "--insecure" not in commands["etcd"]
+
+
+def test_a_node_can_take_its_lock_again_although_a_child_is_slow_to_launch(tmp_path, monkeypatch):
+    files, has_forked, launch = OsFiles(), threading.Event(), subprocess.Popen
+    lock = files.lock(tmp_path / "lock")
+
+    def launch_slowly(command, **options):
+        with open(os.dup(lock), "rb"):  # as a child has it between fork and exec
+            has_forked.set()
+            time.sleep(0.2)
+        return launch(["cat"], **options)
+
+    monkeypatch.setattr(subprocess, "Popen", launch_slowly)
+    with side_processes.http_process(load_settings({**ENOUGH, "http": "127.0.0.1:7301"}, {}), None):
+        assert has_forked.wait(60)
+        files.close(lock)
+        files.close(files.lock(tmp_path / "lock"))
