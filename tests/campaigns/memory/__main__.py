@@ -24,7 +24,7 @@ def main():
     parser.add_argument("--rest", type=float, default=1, help="the pause after a write, relative to its time")
     parser.add_argument("--program", type=Path, default=ROOT, help="the source of another release")
     options = parser.parse_args()
-    began = time.monotonic()
+    began, excesses = time.monotonic(), []
     for seed in count(options.seed):
         with (
             tempfile.TemporaryDirectory(prefix="assent-memory-") as directory,
@@ -35,7 +35,9 @@ def main():
             print(f"seed {seed}: {story.load}", flush=True)
             cluster.settle()
             story.play()
+            excesses += [f"{step} of seed {seed}" for step in story.excesses]
         if (minutes := (time.monotonic() - began) / 60) >= options.minutes:
+            assert not excesses, f"over a quarter more memory: {', '.join(excesses)}"
             print(f"passed: seeds {options.seed} to {seed} in {minutes:.1f} minutes")
             return
 
