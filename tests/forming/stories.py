@@ -148,9 +148,23 @@ def three_five_three_five(world: World) -> None:
 def a_learner_stands_in_for_a_founder(world: World) -> None:
     world.start_in_any_order(FIVE)
     world.settle(THREE, FIVE[3:])
-    name = world.rng.choice(THREE)
+    name, learners = world.rng.choice(THREE), set(FIVE[3:])
+
+    def promoted(seen: dict[str, Seen]) -> set[str]:
+        views = [seen.get(each, Seen()) for each in learners]
+        return learners.intersection(*(() if each.is_changing else each.voters for each in views))
+
+    # A fault may hit n4 just when the vote moves. Then n5 gets the vote, and keeps it.
     world.kill(name)
-    world.settle({*THREE, "n4"} - {name}, ["n5"], [name])
+    world.trouble()
+    world.until("a learner votes", promoted)
+    [stand_in] = promoted(world.look())
+    world.settle({*THREE, stand_in} - {name}, learners - {stand_in}, [name], is_calm=True)
+    world.start(name)
+    world.settle(THREE, learners)
+    # Without faults, the earlier name gets it.
+    world.kill(name)
+    world.settle({*THREE, "n4"} - {name}, ["n5"], [name], is_calm=True)
     world.start(name)
     world.settle(THREE, FIVE[3:])
 

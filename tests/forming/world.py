@@ -144,11 +144,17 @@ class World(ABC):
         return seconds
 
     def settle(
-        self, voters: Iterable[str], learners: Iterable[str] = (), retired: Iterable[str] = ()
+        self,
+        voters: Iterable[str],
+        learners: Iterable[str] = (),
+        retired: Iterable[str] = (),
+        *,
+        is_calm: bool = False,
     ) -> None:
         """The cluster comes to have these members without a command, and has lost nothing."""
         wanted = frozenset(voters), frozenset(learners), frozenset(retired), False
-        self.trouble()
+        if not is_calm:
+            self.trouble()
 
         def is_so(seen: dict[str, Seen]) -> bool:
             members = [seen.get(name, Seen()) for name in wanted[0] | wanted[1]]
