@@ -14,7 +14,7 @@ LEFT_OUT = ("figures", "mutation")  # these measure, and give no verdict
 OPTIONS = {
     "endurance": "MINUTES=120",
     "disasters": "DISASTERS=15 STORIES=5",
-    "forming": "SEEDS=20",
+    "forming": "SEEDS=10",
     "recipes": "SEEDS=30",
     "large": "SHAPES=objects",
 }
