@@ -22,7 +22,8 @@ STEPS = 25
 
 
 class Life:
-    def __init__(self, path, seed):
+    def __init__(self, path, seed, log):
+        self.log = log
         self.rng = rng = Random(seed)
         self.model, self.right = Model(), Program.drawn(rng)
         self.modules = dict.fromkeys(NAMES, self.right.load(path))
@@ -116,10 +117,15 @@ class Life:
         one, others = self.one_and_others()
         before = self.programs[one]
         self.end(one)
-        if self.rng.random() < 0.5:
+        if has_missed_calls := self.rng.random() < 0.5:
             self.call(*others)
+        logged = len(self.log.text)
         self.start(before.with_effects_of(self.right.edited(self.rng, CHANGING)), one)
-        assert self.world.state(one) in (self.model.state(), REFUSES)
+        if self.world.state(one) not in (self.model.state(), REFUSES):
+            # The peers may not have agreed on those calls yet, and a lone fingerprint is no reason to refuse.
+            assert has_missed_calls and "event=replay_differs" in self.log.text[logged:]
+            self.world.run(12)
+            assert self.world.state(one) == REFUSES
         self.call(*others)
         if self.rng.random() < 0.5 and self.world.replicas[one].fenced is None:
             self.world.replicas[one].take_snapshot()
@@ -149,9 +155,9 @@ EVENTS = [
 
 
 @pytest.mark.parametrize("seed", draws(SEEDS))
-def test_each_replica_has_the_acknowledged_state_or_refuses(seed, tmp_path, monkeypatch):
+def test_each_replica_has_the_acknowledged_state_or_refuses(seed, tmp_path, monkeypatch, caplog):
     monkeypatch.setitem(sys.modules, "drawn_shop", None)
-    life = Life(tmp_path, seed)
+    life = Life(tmp_path, seed, caplog)
     with life.world:
         for _ in range(STEPS):
             event = life.rng.choice(EVENTS)
