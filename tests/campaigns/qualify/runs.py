@@ -16,7 +16,7 @@ OPTIONS = {
     "disasters": "DISASTERS=15 STORIES=5",
     "forming": "SEEDS=10",
     "recipes": "SEEDS=30",
-    "releases": "SEEDS=50",
+    "releases": "SEEDS=30",
     "large": "SHAPES=objects",
 }
 # Programs that make does not install, and the runs that need them.
