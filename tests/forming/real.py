@@ -6,6 +6,7 @@ Each node runs the line of the manual, and so has its host's name and the usual 
 from __future__ import annotations
 
 import json
+import re
 import socket
 import subprocess
 import sys
@@ -129,13 +130,19 @@ class RealWorld(World):
         """One archiver lives through all losses. Its supervisor starts it again if it ends."""
         archive, self._is_writing = str(self._directory / "archive"), False
         seconds = 0.0
-        while str(self._revision) not in self._output("snapshot", "verify", archive):
+        while self._archived_revision(archive) < self._revision:
             if self._archiver is None or self._archiver.poll() is not None:
                 self._archiver = self._at_client(*ASSENT, "snapshot", "schedule", archive, "--continuous")
             if (seconds := seconds + 2) > PATIENCE_SECONDS:
                 raise Violation(f"the archive never got revision {self._revision}")
             self.wait(2)
+        self._command("snapshot", "verify", archive)
         self._is_writing = True
+
+    def _archived_revision(self, archive: str) -> int:
+        listed = self._output("-w", "json", "snapshot", "list", archive)
+        found = re.search(r'"newest_revision": ?(\d+)', listed)
+        return int(found[1]) if found else 0
 
     def step(self) -> float:
         began = time.monotonic()
