@@ -268,7 +268,7 @@ $(VENV)/suites/.made:
 
 $(VENV)/pythons/%/.made: setup.cfg $(CONSTRAINTS)
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge python=$* pip
-	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest pytest-xdist
+	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest pytest-xdist hypothesis
 	touch $@
 
 $(VENV)/kubernetes/bin/kube-apiserver:
