@@ -249,11 +249,11 @@ def test_a_stopped_peer_stalls_nobody(sockets: SocketWorld) -> None:
     nodes = [Node(sockets, name, limits=limits) for name in ("n1", "n2", "n3")]
     first, stopped, live = nodes
     connect_all(*nodes)
+    for sender in (sockets_of(first)._peers["n2"].ordinary, sockets_of(first)._peers["n2"].express):
+        refuse_to_wait(sender)
     link(first, stopped)
     link(first, live)
     body = bytes(256 * 1024)
-    for sender in (sockets_of(first)._peers["n2"].ordinary, sockets_of(first)._peers["n2"].express):
-        refuse_to_wait(sender)
     for number in range(1, 301):
         first.send("n2", Note(number, body))
         first.send("n3", Note(number))

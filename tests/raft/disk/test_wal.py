@@ -177,6 +177,11 @@ def test_a_term_or_a_vote_alone_is_written(tmp_path: Path) -> None:
         log, _ = new_log(tmp_path / "wal")
         write(log, state, None)
         assert new_log(tmp_path / "wal")[1].hard_state == state
+    # Unlike a commit index, a vote does not wait for a later turn if another record is pending.
+    log, _ = new_log(tmp_path / "wal")
+    log.append(HardState(6, None, 0), None)
+    write(log, HardState(6, "n2", 0), None)
+    assert new_log(tmp_path / "wal")[1].hard_state == HardState(6, "n2", 0)
 
 
 def test_a_node_cannot_go_back_on_its_word(tmp_path: Path) -> None:

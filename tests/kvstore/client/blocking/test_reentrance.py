@@ -63,6 +63,7 @@ def test_calls_in_the_middle_of_the_engine_take_another_connection(
     client.put("/a", "1")
     with client._lock:
         assert client.put("/a", "2").revision == 3
+        assert cluster.nodes["n1"].machine.status()["sessions"] == 2
         assert client.status(cluster.endpoints[1]).node == "n2"
         assert len(client.status_all()) == 3
         assert client.counters["retries"] == 0
