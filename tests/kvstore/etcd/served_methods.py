@@ -233,11 +233,12 @@ class GrpcClient:
 
     async def send(self, stream_id: int, data: bytes, *, is_last: bool = False) -> None:
         """Waits for room where that is needed."""
+        data = memoryview(data)  # or each frame would copy all the rest
         while data:
             room = self._h2.local_flow_control_window(stream_id)
             size = min(room, self._h2.max_outbound_frame_size, len(data))
             if size:
-                self._h2.send_data(stream_id, data[:size])
+                self._h2.send_data(stream_id, bytes(data[:size]))
                 self._send()
                 data = data[size:]
             else:

@@ -29,7 +29,8 @@ PARTS = [
     "\\\\",
     "x[$(touch ran)]",
 ]
-VALUES = st.lists(st.sampled_from(PARTS) | st.characters(), max_size=5).map("".join)
+# The only surrogates in a value from the store are those that stand for a byte which is not UTF-8.
+VALUES = st.lists(st.sampled_from([*PARTS, "\udcff"]) | st.characters(codec="utf-8"), max_size=5).map("".join)
 
 
 def run_bash(script, folder):
