@@ -86,7 +86,8 @@ campaign-disasters: $(VENV)/.test
 campaign-s3: $(VENV)/.test $(VENV)/seaweed/bin/weed
 	$(BIN)/python -m tests.archive --disasters $(or $(DISASTERS),9) --weed $(VENV)/seaweed/bin/weed $(if $(SEED),--seed $(SEED))
 
-## One user exhausts each limit of a node and of a proxy while another one works; some minutes
+## One user exhausts each limit of a node and of a proxy while another one works; some minutes;
+## needs two idle cores
 campaign-greed: $(VENV)/.test
 	GREED_REAL_LIMITS=1 $(BIN)/python -m pytest -o faulthandler_timeout=900 tests/greed
 
@@ -189,7 +190,7 @@ campaign-servers: $(VENV)/.test $(BIN)/uwsgi
 	$(BIN)/python -m tests.campaigns.web_servers
 
 ## [KILLS=20] The example for FastAPI as two replicas under uvicorn, while leaders are killed;
-## four minutes
+## some minutes; needs two idle cores
 campaign-fastapi: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.web_servers.replicas --kills $(or $(KILLS),20)
 
