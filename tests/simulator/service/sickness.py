@@ -37,6 +37,8 @@ class Sickness:
         node, self.ailment = self._cluster.nodes[self.ailment.node], None
         node.extra_sync_seconds = 0.0
         self._cluster.resume(node)
+        for waiting in filter(None, self._waiting.values()):
+            self._carry(waiting)  # the rest of a large frame travels at full speed, too
 
     def bars(self, connection: Connection) -> bool:
         """Tells whether a client's handshake gets no answer."""
@@ -77,6 +79,8 @@ class Sickness:
 
     def _carry(self, waiting: deque[MemoryFrame]) -> None:
         def arrive() -> None:
+            if not waiting:  # the link was healed meanwhile
+                return
             frame = waiting.popleft()
             if waiting:
                 self._carry(waiting)
