@@ -1,13 +1,17 @@
 """Runs that judge service and diagnosis find their planted faults. The campaign `service` has many more."""
 
 import re
+from unittest.mock import MagicMock
 
 import pytest
 
+from actors.memory_transport import MemoryFrame
 from kvstore.health.doctor_results import WARNING, CheckResult
 from tests.harness.ailments import Ailment, misdiagnosed
+from tests.simulator.clocks import Schedule
 from tests.simulator.planted import OF_SERVICE
 from tests.simulator.run import first_failure, passed
+from tests.simulator.service.sickness import Sickness
 from tests.simulator.shapes import SERVICE
 
 HUNG_LEADER, WRONG_MTU = 18, 3  # seeds that draw these among three nodes
@@ -31,3 +35,19 @@ def test_doctor_may_blame_only_the_sick_node():
     hang = Ailment("hang", "n2", (), "", False, 0.0, 0.0)
     counts = [len([*misdiagnosed(said, each)]) for each in (hang, hang._replace(node="n1"), None)]
     assert counts == [0, 2, 1]
+
+
+def test_a_healed_link_does_not_hold_back_the_frame_on_its_way():
+    cluster, arrived = MagicMock(schedule=Schedule()), []
+    cluster.network.deliver = arrived.append
+    sickness = Sickness(cluster, written_bytes_per_second=100)
+    sickness.begin(Ailment("thin link", "n1", ("out",), "", False, 0.1, 0.0))
+    frames = [MemoryFrame("peer", "n1", "n2", "", (bytes(size),)) for size in (1000, 10)]
+    for frame in frames:
+        cluster.network.deliver(frame)
+    cluster.schedule.run_until(10)
+    assert not arrived
+    sickness.heal()
+    for seconds in 11, 200:
+        cluster.schedule.run_until(seconds)
+        assert arrived == frames
