@@ -80,13 +80,6 @@ def load(cluster, urls, kills):
     return answers
 
 
-def drain(mails):
-    """The backlog grows with the length of the run, so each hundred has its own deadline."""
-    print(f"{mails.length()} mails wait after the load", flush=True)
-    for left in reversed(range(0, mails.length(), 100)):
-        wait_for(lambda left=left: mails.length() <= left, lambda: f"the last {mails.length()} mails")
-
-
 def run(folder, kills):
     with ProcessCluster(folder) as cluster, Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         client.put("/shop/config/report_every", "1s")
@@ -95,7 +88,7 @@ def run(folder, kills):
             answers = load(cluster, urls, kills)
             # The replicas still run, and would renew a lock that they had forgotten.
             wait_for(lambda: not client.prefix("/shop/locks/").count, "all locks are free")
-            drain(Queue(client, "/shop/mails"))
+            wait_for(lambda: not Queue(client, "/shop/mails").length(), "all mails are sent")
             wait_for(lambda: client.prefix("/shop/reports/").count and client.get("/shop/rates"), "a report")
         assert client.election("/shop/leader").leader() is None
         assert {status for _, status, _ in answers} <= {200, 409, 503}, answers
