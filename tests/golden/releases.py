@@ -8,8 +8,8 @@ from __future__ import annotations
 from pathlib import Path
 from shutil import unpack_archive
 
-LAST = "0.8.0"
-UPGRADABLE = "0.6.0", "0.7.0", LAST
+LAST = "0.9.0"
+UPGRADABLE = "0.6.0", "0.7.0", "0.8.0", LAST
 LAST_CLUSTER_VERSION = 5  # the newest that they know
 PROGRAM = Path(__file__).with_name(f"program-{LAST}.zip")
 

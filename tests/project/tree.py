@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-LAST_RELEASE = "380993b2"  # the commit of 0.8, from which the campaigns upgrade
+LAST_RELEASE = "3292455b"  # the commit of 0.9, from which the campaigns upgrade
 PACKAGES = ("actors", "raft", "kvstore", "assentd")
 
 
