@@ -70,9 +70,10 @@ class CalledProxy:
         self.cluster = cluster
         self.headers: dict[str, str] = {}
         self.certified_name = ""  # in the caller's certificate
+        self.other_name = ""  # its last common name
 
     def _caller(self, timeout_seconds: float | None = None) -> Caller:
-        return Caller(timeout_seconds, self.headers, self.certified_name, "192.0.2.1:5")
+        return Caller(timeout_seconds, self.headers, self.certified_name, "192.0.2.1:5", self.other_name)
 
     async def call(self, path: str, request: Message, timeout_seconds: float | None = None) -> Any:
         method = BY_PATH[whole_path(path)]
