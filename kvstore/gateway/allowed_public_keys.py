@@ -36,6 +36,7 @@ class KnownKeys:
     users: list[tuple[int, str]]  # number and name: root may act for a user who has no key
     owners: list[int] = field(default_factory=list, compare=False)  # the number of the user of each key
     rates: list[tuple[int, int, int]] = field(default_factory=list)  # user, requests and bytes a second
+    needs_keys: bool = field(default=False, compare=False)  # without keys, no rights of the users would count
 
     def names(self) -> dict[int, str]:
         """Returns what the audit log calls each number."""

@@ -55,6 +55,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _endpoints(cluster)
     if not cluster.statuses:
         return
+    yield from _ignored_users(cluster)
     yield from _leaders(cluster)
     yield from _versions(cluster)
     absent = _absent_members(cluster)
@@ -67,6 +68,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _quorum(cluster, absent)
     if all(status.role == "waiting" for status in cluster.statuses):
         return  # such nodes have no log or store to check
+    yield from _only_voter(cluster)
     yield from _priorities(cluster)
     yield from _lag(cluster)
     yield from _round_trips(cluster)
@@ -126,6 +128,16 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
     if answering:
         found = "connections are encrypted" if cluster.has_keys else "connections are not encrypted"
         yield CheckResult(OK, "keys", found)
+
+
+def _ignored_users(cluster: SeenCluster) -> Iterator[CheckResult]:
+    if names := _listed(status.node for status in cluster.statuses if status.ignores_users):
+        found = (
+            f"the cluster has users, but each etcd client of {names} may read and write all data: there are "
+            "no keys, and logins are off"
+        )
+        remedy = f"If the cluster has a key file, restart {names} with --keys. If not: `etcdctl auth enable`"
+        yield CheckResult(WARNING, "keys", found, remedy)
 
 
 def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
@@ -274,6 +286,21 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
         yield CheckResult(WARNING, "quorum", f"{found}: if one more fails, the cluster stops", remedy)
     else:
         yield CheckResult(OK, "quorum", found)
+
+
+def _only_voter(cluster: SeenCluster) -> Iterator[CheckResult]:
+    """New nodes get no vote by themselves. The voter's own seeds may lack them, so all nodes count."""
+    newest = cluster.newest
+    voters = [name for name, role in newest.members.items() if role == "voter"]
+    seeds = {name for status in cluster.statuses for name in status.seed_learners}
+    names = _listed(name for name in seeds if newest.members.get(name) == "learner")
+    if names and len(voters) == newest.voters_wanted == 1 and not newest.incoming:
+        found = f"the cluster stops if its only voter, {voters[0]}, fails. These seeds have no vote: {names}"
+        remedy = (
+            "To survive the loss of a node, run three, and then `assent cluster voters 3`. If you want one "
+            "voter, make each learner permanent: `assent member add NAME PEER --learner`"
+        )
+        yield CheckResult(WARNING, "quorum", found, remedy)
 
 
 def _priorities(cluster: SeenCluster) -> Iterator[CheckResult]:

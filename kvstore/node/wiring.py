@@ -241,6 +241,7 @@ def _make_gateway(
         vitals=vitals,
         gossip=GossipSettings(
             is_open=settings.is_open,
+            is_proxy_exposed=settings.is_proxy_exposed,
             has_keys=guard is not None,
             spare_after_seconds=settings.spare_after_seconds,
             unix_time=unix_time,

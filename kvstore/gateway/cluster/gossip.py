@@ -54,6 +54,7 @@ class GossipSettings(NamedTuple):
     hosts: Mapping[str, str] = MappingProxyType({})
     seeding: Seeding | None = None
     listed: tuple[str, ...] = ()  # the names in --cluster
+    is_proxy_exposed: bool = False  # without keys, its etcd proxy serves certificates or other machines
 
 
 class Standing(NamedTuple):
@@ -196,6 +197,7 @@ class Gossip:
             "has_seeds": self._seeding is not None,
             "voters_wanted": self._membership.wanted_voters,
             "is_due_vote": self.member.is_due_vote(now, self._standing().leader_id, self._membership.seeds),
+            "seed_learners": self._seed_learners(),
             "retired": in_order(self._membership.retired),
             "incoming": in_order(self._membership.configuration.incoming),
             "outgoing": in_order(self._membership.configuration.retiring),
@@ -208,6 +210,12 @@ class Gossip:
             "newest_cluster_version": CLUSTER_VERSION,
             "clock_offsets_ms": self._clock_offsets_ms(),
         }
+
+    def _seed_learners(self) -> list[str]:
+        """Returns the learners that are seeds, apart from retired and permanent ones."""
+        now = self._membership.configuration
+        learners = (now.learners & self._membership.seeds) - self._membership.retired
+        return in_order(name for name in learners if is_auto(now.addresses.get(name, "")))
 
     # -- the seeds -------------------------------------------------------------------------------------
 

@@ -294,6 +294,13 @@ class NodeSettings:
         return self.insecure and bool(exposed_ports(_values_of(self)))
 
     @property
+    def is_proxy_exposed(self) -> bool:
+        """True without keys, if the etcd proxy asks for certificates or listens beyond loopback."""
+        if self.keys or not self.etcd:
+            return False
+        return bool(self.etcd_tls_client_ca) or (self.insecure and "etcd" in exposed_ports(_values_of(self)))
+
+    @property
     def history_policy(self) -> HistoryPolicy:
         size_bytes = self.history_mib * MEBIBYTE
         recent_mib = min(self.recent_history_mib, self.most_memory_mib // 4)

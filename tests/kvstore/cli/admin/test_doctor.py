@@ -541,3 +541,26 @@ def test_a_contradicted_node_is_an_error_and_no_rebuild_is_promised() -> None:
     found = findings(seen(1), seen(2), seen(3, has_seeds=True, fenced={"reason": "why"}, alarms=alarms))
     assert ["salvage" in each.remedy for each in found if each.result == ERROR] == [True]
     assert not any("rebuilds" in each.remedy for each in found)
+
+
+def test_a_node_that_ignores_its_users_is_a_warning() -> None:
+    assert troubles(seen(1), seen(2, ignores_users=True), seen(3)) == [(WARNING, "keys")]
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_advised"),
+    [
+        ({}, True),
+        ({"seed_learners": ()}, False),
+        ({"voters_wanted": 3}, False),
+        ({"incoming": ("n2",)}, False),
+        ({"members": MEMBERS}, False),
+    ],
+    ids=["new seeds", "permanent learners", "a growth", "a promotion", "three voters"],
+)
+def test_an_only_voter_is_advised_to_let_its_seeds_vote(changes: dict[str, Any], is_advised: bool) -> None:
+    members = {"n1": "voter", "n2": "learner", "n3": "learner"}
+    told = {"members": members, "voters_wanted": 1, "seed_learners": ("n2", "n3"), **changes}
+    found = findings(seen(1, **told | {"seed_learners": ()}), seen(2, **told), seen(3, **told))
+    advice = [each.result for each in found if "assent cluster voters 3" in each.remedy]
+    assert advice == ([WARNING] if is_advised else [])
