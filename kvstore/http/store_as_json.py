@@ -36,7 +36,7 @@ from kvstore.client import (
     Unreachable,
 )
 from kvstore.client.history.past import read_past
-from kvstore.client.history_results import Stamp
+from kvstore.client.history_results import Stamp, author_for_people
 from kvstore.client.locks.contenders import lock_of
 from kvstore.client.ops.kv import key_prefix, key_range, one_key
 from kvstore.client.ops.tree import children_call, tree_path
@@ -164,14 +164,8 @@ def told(stamp: Stamp | None) -> Found:
     """Describes a revision. Its time is [Unix time, whether it is exact]. What is not known is null."""
     if stamp is None:
         return {"changed": None, "author": None, "message": None}
-    found: Found = {
-        "changed": Moment(stamp.time.timestamp(), True),
-        "author": stamp.author,
-        "message": stamp.message,
-    }
-    if stamp.client and not stamp.user and stamp.cause == "write":
-        found["is_self_named"] = True  # the author is only what a client says of itself
-    return found
+    changed = Moment(stamp.time.timestamp(), True)
+    return {"changed": changed, "author": author_for_people(stamp), "message": stamp.message}
 
 
 async def _rights_of(

@@ -17,6 +17,7 @@ import click
 
 from kvstore.cli import escapes, output
 from kvstore.cli.times import format_time
+from kvstore.client.history_results import author_for_people
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation
@@ -37,11 +38,7 @@ def write(text: str, colour: str | None = None) -> None:
 
 def author(stamp: Stamp) -> str:
     """A terminal says plainly what nobody has checked. A pipe keeps the words that scripts look for."""
-    if not sys.stdout.isatty():
-        return stamp.author
-    if stamp.user.startswith(("'", '"')):  # a user must not pass for a client without one
-        stamp = stamp._replace(user=f"user {stamp.user!r}")
-    return stamp.author.replace(f"calls itself {stamp.client!r}", f"{stamp.client!r} (unverified)", 1)
+    return author_for_people(stamp) if sys.stdout.isatty() else stamp.author
 
 
 def when_and_who(stamp: Stamp | None) -> str:

@@ -17,9 +17,9 @@ export function who({ author, message }) {
   return [author ? nameText(author) : "–", message ? make("q", { class: "message" }, nameText(message)) : null];
 }
 
-/** The author inside a sentence. On a cluster without users, it is only what a client says of itself. */
-export function byAuthor({ author, is_self_named: isSelfNamed }) {
-  return [isSelfNamed ? " by a client that " : " by ", nameText(author)];
+/** The author inside a sentence. */
+export function byAuthor({ author }) {
+  return [" by ", nameText(author)];
 }
 
 /** Returns the `at` of an address: a revision, or a time in UTC. Returns null for what is neither.

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import UTC, datetime
 
 import pytest
 
-from kvstore.client import AsyncClient
+from kvstore.client import AsyncClient, Stamp
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.http import changes_as_json, key_search, store_as_json
 from kvstore.recipes import Jobs, Queue, Schedule
@@ -128,3 +129,15 @@ def test_versions_of_a_kept_key_have_their_authors_also_without_a_leader(run, mo
         assert past["is_stale"]
 
     run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("fields", "author"),
+    [
+        ({"client": "billing.py", "host": "web1"}, "'billing.py' (unverified) on web1"),
+        ({"user": "deploy", "key": "ci"}, "deploy (key ci)"),
+        ({"user": "'billing.py' (unverified)"}, "user \"'billing.py' (unverified)\""),
+    ],
+)
+def test_an_author_is_worded_as_on_a_terminal(fields, author):
+    assert store_as_json.told(Stamp(1, datetime.now(UTC), **fields))["author"] == author

@@ -370,11 +370,6 @@ def test_a_refusal_leaves_names_as_they_are(ann):
     assert shown == [f"{each}." for each in (*said[:-1], "The plan is old")]
 
 
-def test_a_client_without_a_user_is_named_in_a_whole_sentence(ann):
-    words = """import('./moments.js').then(({byAuthor}) => byAuthor({author: 'a', is_self_named: true})[0])"""
-    assert ann.run(words) == " by a client that "
-
-
 def test_an_operator_ends_a_lease_frees_a_lock_controls_a_job_and_sets_limits(site, person):
     def confirm(label: str, within: str, result: str) -> None:
         person.click(label, within)
