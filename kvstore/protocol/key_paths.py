@@ -10,6 +10,8 @@ from typing import Final
 
 SEPARATOR: Final = b"/"
 AFTER: Final = b"0"  # the byte after the separator
+# The ranges of the keys that no path leads to, because they lack a first slash. One zero byte means no end.
+PATHLESS: Final = ((b"\0", SEPARATOR), (AFTER, b"\0"))
 
 
 def normal_path(path: bytes) -> bytes:

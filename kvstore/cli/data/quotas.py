@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kvstore.cli import Group, output
+from kvstore.cli.data import pathless
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE, Size
@@ -42,6 +43,7 @@ def du(invocation: Invocation, path: str, limit: int) -> None:
     with invocation.client() as client:
         root = normal_path(path_bytes(client, path))
         usage = client.usage(root, limit=limit)
+        note = pathless.note_for(invocation, client, root)
     if invocation.write_out == "json":
         children = [each._asdict() | {"name": output.json_bytes(each.name)} for each in usage.children]
         shown = {"path": output.json_bytes(root or SEPARATOR), **usage._asdict(), "children": children}
@@ -59,6 +61,7 @@ def du(invocation: Invocation, path: str, limit: int) -> None:
     if left_out := usage.child_count - len(usage.children):
         output.flush()
         output.say(f"assent: the total includes {left_out} more, none of them larger: --limit shows more")
+    pathless.say(note)
 
 
 @click.group("quota", cls=Group)

@@ -12,6 +12,7 @@ from datetime import datetime
 import click
 
 from kvstore.cli import output
+from kvstore.cli.data import pathless
 from kvstore.cli.data.kv import path_bytes, say_purged
 from kvstore.cli.moments import AT, REV, explained, revision_of
 from kvstore.cli.options import Invocation
@@ -45,6 +46,7 @@ def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | N
             children += page.items
             more = page.more
             last = page.items[-1].name if page.items else last
+        note = pathless.note_for(invocation, client, root)
     if invocation.write_out == "json":
         items = [child._asdict() | {"name": output.json_bytes(child.name)} for child in children]
         output.write_json({"revision": revision, "items": items})
@@ -55,6 +57,7 @@ def ls(invocation: Invocation, path: str, revision: int | None, at: datetime | N
     else:
         for child in children:
             output.write_line(child.name + SEPARATOR * child.has_children)
+    pathless.say(note)
 
 
 @click.command("tree")
@@ -70,6 +73,7 @@ def tree(invocation: Invocation, path: str, values: bool, revision: int | None, 
         revision = revision_of(client, revision, at, root)
         source = client.history.as_of(revision, root) if revision else client
         records = list(source.walk(root, keys_only=not values))
+        note = pathless.note_for(invocation, client, root)
     found = {item.key: item.value for item in records}
     purged = {item.key for item in records if values and not item.create_revision}
     for key in sorted(purged):
@@ -93,6 +97,7 @@ def tree(invocation: Invocation, path: str, values: bool, revision: int | None, 
             output.write_line(line, found[key])
         else:
             output.write_line(line)
+    pathless.say(note)
 
 
 def _rows(root: bytes, keys: dict[bytes, bytes]) -> Iterator[tuple[int, bytes, bytes]]:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import click
 
 from kvstore.cli import escapes, output
+from kvstore.cli.data import pathless
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.history import show
 from kvstore.cli.moments import Moment, explained
@@ -71,6 +72,7 @@ def log(
             root, match=match, since=since, until=until, user=user, limit=limit, values=patch
         )
         is_kept = any(is_at_or_below(root, normal_path(each.path)) for each in client.history.kept())
+        note = "" if prefix else pathless.note_for_log(invocation, client, root, is_empty=not found.entries)
     if invocation.write_out == "json":
         entries = [_entry_json(entry, patch) for entry in found.entries]
         floor_time = found.floor_time and found.floor_time.isoformat(timespec="milliseconds")
@@ -87,6 +89,7 @@ def log(
         when = " in that period" if since or until else ""
         output.say(f"no change of {escapes.in_one_line(root) or 'any key'}{by} is found{when}")
     _say_what_is_missing(found, since, is_kept)
+    pathless.say(note)
 
 
 def _write_entry(entry: LogEntry, patch: bool) -> None:

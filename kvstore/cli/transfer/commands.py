@@ -29,7 +29,7 @@ from kvstore.cli.transfer.from_file import Reading, contents_of
 from kvstore.cli.transfer.read_back import has_several_lines, notes_on_export
 from kvstore.cli.transfer.storing import show_difference, store
 from kvstore.errors import Compacted, PermissionDenied, TreeError
-from kvstore.protocol.key_paths import normal_path
+from kvstore.protocol.key_paths import PATHLESS, normal_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -317,8 +317,7 @@ def _as_file(items: list[KeyValue], root: bytes, prefix: str, format_name: str) 
 
 def _warn_of_keys_without_slash(client: Client, revision: int) -> None:
     with suppress(PermissionDenied, Compacted):
-        spans = (b"\0", b"/"), (b"0", b"\0")  # before and behind the keys that begin with a slash
-        if count := sum(client.range(*span, revision=revision, count_only=True).count for span in spans):
+        if count := sum(client.range(*span, revision=revision, count_only=True).count for span in PATHLESS):
             output.say(f"left out {output.counted(count, 'key')} without a first slash")
 
 

@@ -91,7 +91,9 @@ function render(own, answer, error) {
     entries.length ? table("Changes", columns, entries.map((entry, at) => row(own.path, entry, !at && mayBeNewest))) : make("p", {}, none),
     error && refusal(error),
     go_on_at > 0 && make("p", {}, make("button", { type: "button", onclick: () => readEarlier(own) }, "Earlier revisions")),
-    make("p", { class: "quiet" }, reach(answer)));
+    make("p", { class: "quiet" }, reach(answer)),
+    !own.path && make("p", { class: "quiet" }, "This list leaves out keys without a first slash. To see their changes, run ",
+      make("code", {}, "assent log --prefix ''"), "."));
 }
 
 function routineView({ path, filter }, hidden) {

@@ -107,6 +107,13 @@ def test_a_deletion_names_its_author_and_leads_to_the_tree_before_it(page):
     shown.wait_for("document.querySelector('[role=tree]').innerText.startsWith('app')")
 
 
+def test_only_the_changes_of_the_root_say_that_they_leave_out_keys_without_a_slash(page):
+    for address, is_said in ("#changes/", True), ("#changes/shop", False):
+        shown = page(address)
+        shown.wait_for("document.body.innerText.includes('The history is complete')")
+        assert ("assent log --prefix ''" in text_of(shown, "body")) == is_said
+
+
 def test_earlier_changes_are_added_below(page):
     shown = page("#changes/orders")
     shown.wait_for("document.querySelectorAll('tbody tr').length == 25")

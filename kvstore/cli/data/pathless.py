@@ -1,0 +1,69 @@
+"""Tells a person who surveys the root path that keys without a first slash are left out.
+
+Clients of etcd write such keys, as in `etcdctl put foo bar`. Knows the blocking client.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from kvstore.cli import output
+from kvstore.errors import AssentError
+from kvstore.protocol.key_paths import PATHLESS, normal_path
+from kvstore.protocol.users import ROOT
+from kvstore.protocol_codes import ADMINISTERS, READS
+
+if TYPE_CHECKING:
+    from kvstore.cli.options import Invocation
+    from kvstore.client import Client
+
+_LIST_KEYS: Final = "`assent get --prefix '' --keys-only` lists all keys"
+_LIST_CHANGES: Final = "`assent log --prefix ''` shows the changes of all keys"
+_OWN_PREFIXES: Final = b"assent/first-users", b"etcd/alarm/"  # Assent writes these keys for itself
+
+
+def _is_survey(invocation: Invocation, root: bytes) -> bool:
+    """Returns whether a person looks at the root. cron would mail a note, and `2>&1` would spoil JSON."""
+    return not normal_path(root) and sys.stderr.isatty() and invocation.write_out != "json"
+
+
+def note_for(invocation: Invocation, client: Client, root: bytes, advice: str = _LIST_KEYS) -> str:
+    """Returns the note, or "" if there is nothing to say. A failed count does not fail the command."""
+    with suppress(AssentError):
+        if _is_survey(invocation, root) and _may_read_all(invocation, client) and (count := _count(client)):
+            return f"this leaves out {output.counted(count, 'key')} without a first slash: {advice}"
+    return ""
+
+
+def note_for_log(invocation: Invocation, client: Client, root: bytes, *, is_empty: bool) -> str:
+    """An empty log always gets the note, because a deleted key leaves nothing to count."""
+    if is_empty and _is_survey(invocation, root):
+        return f"this leaves out keys without a first slash: {_LIST_CHANGES}"
+    return note_for(invocation, client, root, _LIST_CHANGES)
+
+
+def say(note: str) -> None:
+    """Writes the note below the command's output."""
+    if note:
+        output.flush()
+        output.say(f"assent: {note}")
+
+
+def _may_read_all(invocation: Invocation, client: Client) -> bool:
+    """Looks at the user's rights, because a refused count would make a line in the audit log."""
+    if invocation.keys is None or invocation.keys.name == ROOT:
+        return True
+    return any(
+        right.allows & ADMINISTERS or (right.allows & READS and right.key == right.range_end == b"\0")
+        for right in client.users.show(invocation.keys.name.partition("/")[0]).rights
+    )
+
+
+def _count(client: Client) -> int:
+    """Counts the present keys. For a past revision, the node might have to look at each key."""
+    count = sum(client.range(*span, count_only=True).count for span in PATHLESS)
+    if count:
+        count -= sum(client.prefix(prefix, count_only=True).count for prefix in _OWN_PREFIXES)
+    return max(count, 0)
