@@ -66,11 +66,16 @@ def _gets_its_vote_back(node: NodeStatus, statuses: list[NodeStatus]) -> bool:
 def ready_line(pages: Sequence[str], cluster_id: str) -> str:
     """Names the first of these addresses that has the cluster's web UI. Each starts in its own process."""
     until = time.monotonic() + _PAGE_SECONDS
+    silent = ""
     for address in pages:
         while (metrics := _metrics_at(address)) is None and time.monotonic() < until:
             time.sleep(LOOK_SECONDS)
         if f'cluster_id="{cluster_id}"' in (metrics or ""):  # another program or cluster may have the port
             return f"The cluster is ready. Its web UI is at http://{address}/"
+        if metrics is None:
+            silent = silent or address
+    if silent:
+        return f"The cluster is ready. Its web UI is still starting at http://{silent}/"
     return "The cluster is ready."
 
 

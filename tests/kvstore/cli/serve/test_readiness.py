@@ -61,3 +61,11 @@ def test_the_web_ui_of_another_cluster_is_not_announced():
     with serving("c2") as other, serving("c1") as own:
         assert ready_line([other, own], "c1") == f"The cluster is ready. Its web UI is at http://{own}/"
         assert ready_line([other], "c1") == "The cluster is ready."
+
+
+def test_a_web_ui_that_is_slow_to_start_is_named_unless_another_one_serves(monkeypatch):
+    monkeypatch.setattr("kvstore.cli.serve.readiness._PAGE_SECONDS", 0.0)
+    answers = {"a:1": None, "b:1": 'cluster_id="c2"', "c:1": None, "d:1": 'cluster_id="c1"'}
+    monkeypatch.setattr("kvstore.cli.serve.readiness._metrics_at", answers.get)
+    assert ready_line(["b:1", "a:1", "c:1"], "c1").endswith("Its web UI is still starting at http://a:1/")
+    assert ready_line(["a:1", "d:1"], "c1").endswith("Its web UI is at http://d:1/")
