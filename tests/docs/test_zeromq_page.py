@@ -222,3 +222,44 @@ def test_ensure_gives_up_if_gets_work_and_no_put_arrives(tmp_path, request, lang
                 program.kill()
     assert [each["op"] for each in asked[:4]] == ["get", "put"] * 2
     assert asked[-1] == {"op": "ended", "reason": "timeout"}
+
+
+BURST_IN_JAVASCRIPT = """
+import { request } from "./plain_zeromq.mjs";
+const puts = Array.from({ length: 1100 }, (_, number) => request("put", { key: `/${number}`, value: "" }));
+const failed = (await Promise.allSettled(puts)).filter(({ reason }) => reason && reason.error === undefined);
+const refused = await request("put", { key: "" }).catch((failure) => failure.error);
+console.log("done", failed.length, refused);
+"""
+
+
+@pytest.mark.full
+@needs_node
+def test_more_requests_at_once_than_sockets_wait_and_a_bad_one_still_fails(tmp_path, project):
+    with (
+        ProcessCluster(tmp_path / "cluster", 1) as cluster,
+        running(["node", project / "burst.mjs"], BURST_IN_JAVASCRIPT, cluster) as printed,
+    ):
+        assert printed("done") == ["done 0 bad_request"]
+
+
+LOSING_HOLDER = """
+def request(op, **fields):
+    if op == "keep_alive":
+        raise Failed("lease_not_found", "it has expired")
+    return {"lease": 1}
+BEFORE
+with leased(ttl=0.06):
+    threading.Event().wait()
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("before", ["sys.stderr.close()", ""])
+def test_a_holder_that_loses_its_lease_exits_even_if_it_cannot_log(before):
+    code = definitions(PAGE) + LOSING_HOLDER.replace("BEFORE", before)
+    done = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, timeout=COMMAND_SECONDS
+    )
+    assert done.returncode == 1
+    assert done.stderr.startswith("cannot renew the lease") if not before else not done.stderr

@@ -53,3 +53,27 @@ def test_a_node_can_take_its_lock_again_although_a_child_is_slow_to_launch(tmp_p
         assert has_forked.wait(60)
         files.close(lock)
         files.close(files.lock(tmp_path / "lock"))
+
+
+def test_a_node_can_take_its_lock_again_while_a_child_that_has_ended_is_launched_anew(tmp_path, monkeypatch):
+    files, has_forked, launch = OsFiles(), threading.Event(), subprocess.Popen
+    lock, launches = files.lock(tmp_path / "lock"), []
+
+    def end_and_launch_slowly(command, **options):
+        launches.append(command)
+        if len(launches) == 1:
+            raise OSError
+        with open(os.dup(lock), "rb"):
+            has_forked.set()
+            time.sleep(0.2)
+        return launch(["cat"], **options)
+
+    monkeypatch.setattr(subprocess, "Popen", end_and_launch_slowly)
+    monkeypatch.setattr(side_processes, "AGAIN_SECONDS", 0.01)
+    with side_processes.http_process(load_settings({**ENOUGH, "http": "127.0.0.1:7301"}, {}), None):
+        assert has_forked.wait(60)
+        files.close(lock)
+        lock = files.lock(tmp_path / "lock")
+        with pytest.raises(BlockingIOError):  # a second node is still refused
+            files.lock(tmp_path / "lock")
+        files.close(lock)

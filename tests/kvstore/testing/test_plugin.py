@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import psutil
+import pytest
 
 from tests.docs.markdown import ROOT, blocks
 from tests.nobody import nobody
@@ -193,3 +194,12 @@ def test_a_client_that_a_test_makes_is_named_unless_the_test_chose_its_endpoints
 
 def test_a_setting_leads_a_client_that_is_made_at_import_to_the_cluster_of_the_tests(tmp_path: Path) -> None:
     assert "2 passed" in beside_a_usual_cluster(tmp_path, AT_IMPORT, "-o", "assent_set_endpoints=true")
+
+
+@pytest.mark.parametrize("value", ["1", '"1"'])
+def test_the_number_of_nodes_is_a_number_or_a_text_in_toml(tmp_path, value):
+    (tmp_path / "pytest.toml").write_text(f"[pytest]\nassent_nodes = {value}\n")
+    code = "def test_it(assent_cluster):\n    assert len(assent_cluster.endpoints) == 1\n"
+    run = start_pytest(tmp_path, code, "-c", "pytest.toml")
+    said, _ = run.communicate(timeout=RUN_SECONDS)
+    assert run.returncode == 0, said

@@ -22,6 +22,7 @@ import pytest
 from kvstore.cli.serve.local_cluster import LocalCluster, existing_cluster
 from kvstore.cli.serve.up import Proxies
 from kvstore.client import Client, KeyRefused
+from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.node.config.settings import derive_cluster_id
 from kvstore.testing.ports import free_ports
 from raft.disk.data_directory import DataDirectory
@@ -371,3 +372,13 @@ def test_the_script_of_a_clone_runs_no_file_of_the_working_directory(tmp_path: P
     command = [ROOT / "bin" / "assent", "--version"]
     ended = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, timeout=WAIT_SECONDS)
     assert (ended.returncode, ended.stderr) == (0, b"")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("flags", [[], ["--encrypt"]])
+def test_a_cluster_that_ignores_a_key_file_says_so(terminal: Terminal, flags: list[str]) -> None:
+    write_client_keys(terminal.directory / "a.key", ClientKeys("web", new_pair(), (bytes(32),)))
+    process = terminal.start("--keys", "a.key", "up", "--nodes", "1", "--port", str(free_port_for(1)), *flags)
+    line_that_begins(process, "Serving at ")
+    process.terminate()
+    assert ("`up` ignores --keys" in process.communicate(timeout=WAIT_SECONDS)[1]) == (not flags)

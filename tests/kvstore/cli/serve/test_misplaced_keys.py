@@ -1,0 +1,25 @@
+"""`assent --keys FILE node` names a client's key, which the node ignores."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from kvstore.cli import cli
+from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
+from tests.kvstore.node.least_settings import CLUSTER
+
+
+@pytest.mark.parametrize(
+    ("typed", "is_warned"),
+    [("--keys a.key node", True), ("--keys a.key node --keys cluster.key", False), ("node", False)],
+)
+def test_a_node_warns_only_if_a_typed_option_leaves_it_without_keys(tmp_path, monkeypatch, typed, is_warned):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("kvstore.node.node.run_node", lambda *_, **__: 0)
+    write_cluster_keys(tmp_path / "cluster.key", keys := ClusterKeys(new_pair()))
+    write_client_keys(tmp_path / "a.key", keys.root_client())
+    words = [*typed.split(), "--name=n1", "--data-dir=data", f"--cluster={CLUSTER}"]
+    done = CliRunner().invoke(cli, words, env={"ASSENT_KEYS": "a.key"})
+    assert done.exit_code == 0, done.output
+    assert ("this node has no keys" in done.stderr) == is_warned
