@@ -20,28 +20,22 @@ if TYPE_CHECKING:
     from kvstore.client import Client
 
 _LIST_KEYS: Final = "`assent get --prefix '' --keys-only` lists all keys"
-_LIST_CHANGES: Final = "`assent log --prefix ''` shows the changes of all keys"
+LIST_CHANGES: Final = "`assent log --prefix ''` shows the changes of all keys"
 _OWN_PREFIXES: Final = b"assent/first-users", b"etcd/alarm/"  # Assent writes these keys for itself
 
 
-def _is_survey(invocation: Invocation, root: bytes) -> bool:
-    """Returns whether a person looks at the root. cron would mail a note, and `2>&1` would spoil JSON."""
-    return not normal_path(root) and sys.stderr.isatty() and invocation.write_out != "json"
-
-
-def note_for(invocation: Invocation, client: Client, root: bytes, advice: str = _LIST_KEYS) -> str:
-    """Returns the note, or "" if there is nothing to say. A failed count does not fail the command."""
+def note_for(
+    invocation: Invocation, client: Client, root: bytes, advice: str = _LIST_KEYS, *, is_due: bool = False
+) -> str:
+    """Returns the note, or "". With `is_due`, it needs no count. A failed count does not fail the command."""
+    if normal_path(root) or not sys.stderr.isatty() or invocation.write_out == "json":
+        return ""  # cron would mail the note, and `2>&1` would spoil JSON
+    if is_due:
+        return f"this leaves out keys without a first slash: {advice}"
     with suppress(AssentError):
-        if _is_survey(invocation, root) and _may_read_all(invocation, client) and (count := _count(client)):
+        if _may_read_all(invocation, client) and (count := _count(client)):
             return f"this leaves out {output.counted(count, 'key')} without a first slash: {advice}"
     return ""
-
-
-def note_for_log(invocation: Invocation, client: Client, root: bytes, *, is_empty: bool) -> str:
-    """An empty log always gets the note, because a deleted key leaves nothing to count."""
-    if is_empty and _is_survey(invocation, root):
-        return f"this leaves out keys without a first slash: {_LIST_CHANGES}"
-    return note_for(invocation, client, root, _LIST_CHANGES)
 
 
 def say(note: str) -> None:

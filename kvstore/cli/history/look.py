@@ -11,6 +11,7 @@ import click
 from kvstore.cli import escapes, output
 from kvstore.cli.data import pathless
 from kvstore.cli.data.kv import key_bytes, path_bytes
+from kvstore.cli.data.pathless import LIST_CHANGES
 from kvstore.cli.history import show
 from kvstore.cli.moments import Moment, explained
 from kvstore.cli.options import Invocation
@@ -72,7 +73,8 @@ def log(
             root, match=match, since=since, until=until, user=user, limit=limit, values=patch
         )
         is_kept = any(is_at_or_below(root, normal_path(each.path)) for each in client.history.kept())
-        note = "" if prefix else pathless.note_for_log(invocation, client, root, is_empty=not found.entries)
+        is_empty = not found.entries  # a deleted key leaves nothing to count, so an empty log gets the note
+        note = "" if prefix else pathless.note_for(invocation, client, root, LIST_CHANGES, is_due=is_empty)
     if invocation.write_out == "json":
         entries = [_entry_json(entry, patch) for entry in found.entries]
         floor_time = found.floor_time and found.floor_time.isoformat(timespec="milliseconds")
