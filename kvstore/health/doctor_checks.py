@@ -203,7 +203,7 @@ def _who_rebuilds(status: NodeStatus, cluster: SeenCluster) -> str:
         return (
             f"{_mounted([node])} If it is, and no rebuild begins in a minute: `assent member replace {node}`"
         )
-    return "The leader rebuilds it within seconds. If not, an alarm says why."
+    return "The leader rebuilds it, unless another node has its name. If it still waits, an alarm says why."
 
 
 def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Absence | None:

@@ -162,7 +162,7 @@ WAITS = {**WIPED, "has_seeds": True, "waits_for": "it has a reason"}
 @pytest.mark.parametrize(
     ("first", "second", "remedy"),
     [
-        ({"has_seeds": True}, {}, "within seconds"),
+        ({"has_seeds": True}, {}, "unless another node has its name"),
         ({}, {}, "member replace n3"),
         ({"has_seeds": True, **LEADERLESS}, LEADERLESS, "Only a leader"),
         ({"has_seeds": True, "alarms": (Alarm("node_waits", "n3", "it has a reason", 5),)}, {}, "is gone"),
@@ -486,7 +486,7 @@ def test_data_that_was_moved_aside_is_to_be_kept() -> None:
 def test_a_refused_node_is_not_said_to_be_rebuilt() -> None:
     refused = seen(3, has_seeds=True, refused_by={"n1": "another data directory"})
     told = str(findings(seen(1, has_seeds=True, rebuilding=("n3",)), seen(2), refused))
-    assert "is being rebuilt" not in told and "within seconds" not in told
+    assert "is being rebuilt" not in told and "The leader rebuilds it" not in told
 
 
 def test_several_rebuilds_in_a_day_are_a_warning() -> None:
