@@ -49,7 +49,7 @@ def _takes_rights(function: Function) -> Function:
         click.option("--write", multiple=True, metavar="PATH", help="Reading and writing PATH and below."),
         click.option("--read-prefix", multiple=True, metavar="PREFIX", help="Reading keys with this prefix."),
         click.option("--write-prefix", multiple=True, metavar="PREFIX", help="Reading and writing them."),
-        click.option("--operate", is_flag=True, help="Members, leadership, compaction, leases of others."),
+        click.option("--operate", is_flag=True, help="Members, leadership, history, quotas, others' leases."),
         click.option("--admin", is_flag=True, help="Everything, users too."),
         click.option(
             "--rights-of", "others", multiple=True, metavar="USER", help="What USER may do, now and later."
