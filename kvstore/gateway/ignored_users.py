@@ -42,5 +42,6 @@ class IgnoredUsers:
         if self.are_ignored and not were_ignored:
             log.warning(
                 "event=users_ignored this node has no keys and logins are off, so each client of its etcd "
-                "proxy may read and write all data: restart it with --keys, or run `etcdctl auth enable`"
+                "proxy may read and write all data: restart it with --keys, or add the user root and run "
+                "`etcdctl auth enable`"
             )

@@ -136,7 +136,7 @@ def _ignored_users(cluster: SeenCluster) -> Iterator[CheckResult]:
             f"the cluster has users, but each etcd client of {names} may read and write all data: there are "
             "no keys, and logins are off"
         )
-        remedy = f"If the cluster has a key file, restart {names} with --keys. If not: `etcdctl auth enable`"
+        remedy = f"Restart {names} with --keys, or add the user root and run `etcdctl auth enable`."
         yield CheckResult(WARNING, "keys", found, remedy)
 
 

@@ -27,22 +27,21 @@ _OWN_PREFIXES: Final = b"assent/first-users", b"etcd/alarm/"  # Assent writes th
 def note_for(
     invocation: Invocation, client: Client, root: bytes, advice: str = _LIST_KEYS, *, is_due: bool = False
 ) -> str:
-    """Returns the note, or "". With `is_due`, it needs no count. A failed count does not fail the command."""
+    """Returns the note, or "". With `is_due`, 0 keys get it, too. A failed count fails no command."""
     if normal_path(root) or not sys.stderr.isatty() or invocation.write_out == "json":
         return ""  # cron would mail the note, and `2>&1` would spoil JSON
-    if is_due:
-        return f"this leaves out keys without a first slash: {advice}"
     with suppress(AssentError):
-        if _may_read_all(invocation, client) and (count := _count(client)):
-            return f"this leaves out {output.counted(count, 'key')} without a first slash: {advice}"
+        if _may_read_all(invocation, client) and ((count := _count(client)) or is_due):
+            keys = output.counted(count, "key") if count else "keys"
+            return f"this leaves out {keys} without a first slash\n{advice}"
     return ""
 
 
 def say(note: str) -> None:
     """Writes the note below the command's output."""
-    if note:
+    for line in note.splitlines():
         output.flush()
-        output.say(f"assent: {note}")
+        output.say(f"assent: {line}")
 
 
 def _may_read_all(invocation: Invocation, client: Client) -> bool:

@@ -75,7 +75,7 @@ def ready_line(pages: Sequence[str], cluster_id: str) -> str:
         if metrics is None:
             silent = silent or address
     if silent:
-        return f"The cluster is ready. Its web UI is still starting at http://{silent}/"
+        return f"The cluster is ready. Its web UI is still starting, or has failed: http://{silent}/"
     return "The cluster is ready."
 
 

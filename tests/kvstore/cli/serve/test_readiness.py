@@ -67,5 +67,5 @@ def test_a_web_ui_that_is_slow_to_start_is_named_unless_another_one_serves(monke
     monkeypatch.setattr("kvstore.cli.serve.readiness._PAGE_SECONDS", 0.0)
     answers = {"a:1": None, "b:1": 'cluster_id="c2"', "c:1": None, "d:1": 'cluster_id="c1"'}
     monkeypatch.setattr("kvstore.cli.serve.readiness._metrics_at", answers.get)
-    assert ready_line(["b:1", "a:1", "c:1"], "c1").endswith("Its web UI is still starting at http://a:1/")
+    assert ready_line(["b:1", "a:1", "c:1"], "c1").endswith("still starting, or has failed: http://a:1/")
     assert ready_line(["a:1", "d:1"], "c1").endswith("Its web UI is at http://d:1/")
