@@ -17,6 +17,7 @@ from typing import Protocol
 from actors.memory_transport import MemoryClient, MemorySubscriber
 from kvstore import errors
 from kvstore.client.engine import watch as watch_state
+from kvstore.client.engine import watch_queues
 from kvstore.client.engine import watches as watching
 from kvstore.client.engine.core import ClientCore
 from kvstore.client.engine.watch import TreeWatch
@@ -512,13 +513,13 @@ def bounded_watches(swarm: Swarm) -> Iterator[None]:
     """In runs with tiny queues a watch is full when a few batches wait for their consumer; in runs with
     crowds a stream has one from its first subscriber on."""
     before, pause_seconds = watch_state.MAX_BATCHES, streams.PAUSE_SECONDS_PER_SUBSCRIBER
-    for module in (watching, watch_state):
+    for module in (watching, watch_queues, watch_state):
         vars(module)["MAX_BATCHES"] = FEW_BATCHES if swarm.tiny_queues else before
     if swarm.crowds:
         vars(streams)["PAUSE_SECONDS_PER_SUBSCRIBER"] = streams.MAX_PAUSE_SECONDS
     try:
         yield
     finally:
-        for module in (watching, watch_state):
+        for module in (watching, watch_queues, watch_state):
             vars(module)["MAX_BATCHES"] = before
         vars(streams)["PAUSE_SECONDS_PER_SUBSCRIBER"] = pause_seconds

@@ -144,7 +144,8 @@ def test_the_write_of_another_thread_goes_on_and_is_applied_once(cluster, client
 
 @pytest.mark.full
 def test_a_watch_misses_nothing_if_the_call_that_reads_its_socket_is_interrupted(cluster, client):
-    interrupter, written = Interrupter("engine/watches.py", "engine/watch.py"), []
+    files = "engine/watches.py", "engine/watch.py", "engine/watch_messages.py", "engine/watch_queues.py"
+    interrupter, written = Interrupter(*files), []
     with client.watch("/w") as watch, Client(cluster.endpoints) as writer:
         for _ in interrupter.rounds():
             written.append(writer.put("/w", "").revision)
