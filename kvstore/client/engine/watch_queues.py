@@ -25,6 +25,18 @@ class Queues:
 
     def __init__(self, counters: Counter[str]) -> None:
         self._counters = counters
+        self._fed: dict[Watch, None] = {}  # an ordered set; has each watch with a batch, unless it has ended
+
+    def nonempty(self) -> list[Watch]:
+        """Returns the watches that have a batch and have not ended. Idle watches cost it nothing."""
+        self._fed = {watch: None for watch in self._fed if watch.queue}
+        return list(self._fed)
+
+    def adopt(self, watch: Watch) -> None:
+        self._fed[watch] = None
+
+    def forget(self, watch: Watch) -> None:
+        self._fed.pop(watch, None)
 
     def take_page(self, watch: Watch, page: History) -> None:
         """Queues the new part of a page of history, and notes where the stream goes on."""
@@ -90,5 +102,6 @@ class Queues:
         self.put(watch, WatchBatch(min(watch.next_revision - 1, watch.store_revision), []))
 
     def put(self, watch: Watch, batch: WatchBatch) -> None:
+        self._fed[watch] = None
         watch.queue.append(batch)
         watch.queued_bytes += size_bytes_of(batch)
