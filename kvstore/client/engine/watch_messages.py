@@ -24,13 +24,16 @@ class Messages:
         counters: Counter[str],
         *,
         on_stream: Callable[[Stream, StreamHeader, list[WatchBatch], float], None],
+        on_pulse: Callable[[Subscriber, int, int], None],
         on_refusal: Callable[[Stream, float], None],
         on_cluster: Callable[[Stream, ClusterEvent, float], None],
         on_users: Callable[[int, int], None],
     ) -> None:
-        """`on_stream` gets a batch for each revision of a message, and none for a heartbeat."""
+        """`on_stream` gets a batch for each revision of a message, and none for a heartbeat. After the
+        heartbeats of a pulse, `on_pulse` gets how many current and former streams it named."""
         self._counters = counters
         self._on_stream = on_stream
+        self._on_pulse = on_pulse
         self._on_refusal = on_refusal
         self._on_cluster = on_cluster
         self._on_users = on_users
@@ -48,6 +51,8 @@ class Messages:
                 self._take_cluster_event(stream, parts, now)
             else:
                 self._take_stream_message(subscriber, stream, parts, now)
+        elif subscriber.pulse_topic and topic == subscriber.pulse_topic:
+            self._take_pulse(subscriber, parts, now)
         elif topic == subscriber.name_topic and len(parts) == 2:
             subscriber.refusal = parts[1].decode(errors="replace")
 
@@ -67,6 +72,26 @@ class Messages:
             subscriber.revision = header.revision
         stream.heard_at, stream.is_live = now, True
         self._on_stream(stream, header, batches, now)
+
+    def _take_pulse(self, subscriber: Subscriber, parts: list[bytes], now: float) -> None:
+        """Passes each position on as a heartbeat. Nothing is concluded about a stream that is left out."""
+        try:
+            _, header_part, positions_part = parts
+            revision, positions = watch_frames.decode_pulse(header_part, positions_part)
+        except (MalformedFrame, ValueError):
+            self._counters["malformed_stream_messages"] += 1
+            return
+        subscriber.heard_at, subscriber.revision = now, max(subscriber.revision, revision)
+        current = former = 0
+        for topic, epoch, sequence in positions:
+            stream = subscriber.streams.get(topic)
+            if stream is None or topic == CLUSTER_TOPIC:
+                former += 1
+            else:
+                current += 1
+                stream.heard_at, stream.is_live = now, True
+                self._on_stream(stream, StreamHeader(epoch, sequence, revision), [], now)
+        self._on_pulse(subscriber, current, former)
 
     def _take_cluster_event(self, stream: Stream, parts: list[bytes], now: float) -> None:
         try:
