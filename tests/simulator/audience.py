@@ -5,6 +5,7 @@ under them, on the simulated network: requests to a node's client port, subscrip
 over links that lose, delay and repeat. A connection ends with the life of the node it was made to, as TCP
 tells it, or when the node has been silent for as long as ZeroMQ's own heartbeat allows. A spectator takes
 what came at once or late, breaks off and goes on elsewhere, and begins again where its past is compacted.
+The spectators of a party share one client, which then has enough streams for pulses.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from kvstore.client.engine import watch as watch_state
 from kvstore.client.engine import watch_queues
 from kvstore.client.engine import watches as watching
 from kvstore.client.engine.core import ClientCore
+from kvstore.client.engine.subscribers import MIN_PULSED_STREAMS
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Watch, Watches
 from kvstore.client.ops.tree import tree_path
 from kvstore.client.results import WatchBatch
 from kvstore.protocol.key_paths import is_at_or_below
-from kvstore.watch import streams
+from kvstore.protocol.watch import is_pulse_topic
+from kvstore.watch import hub, streams
 from tests.simulator.cluster import Cluster, SimulatedNode
 from tests.simulator.oracles import Oracles
 from tests.simulator.swarm import Swarm
@@ -38,6 +41,8 @@ HALF_OPEN_SECONDS = 3.0  # a node that says nothing at all for longer is given u
 MIN_WAIT_SECONDS = 0.001
 MAX_ROUNDS = 8  # of one wake-up: what one part did may concern the other
 FEW_BATCHES = 6  # undelivered ones of a watch, in runs with tiny queues
+FEW_PULSE_BYTES = 200  # in runs with tiny queues, so that a round has several pulses
+PARTY_SIZE = MIN_PULSED_STREAMS + 4  # some of its spectators share a stream, or are at another node
 MAX_REPORTED = 5
 
 
@@ -182,6 +187,7 @@ class Client:
         wire: Callable[[Cluster, Sink], SimulatedWire] = SimulatedWire,
     ) -> None:
         self._schedule = cluster.schedule
+        self._counts = cluster.trace.counts
         self._on_turn = on_turn
         self.wire = wire(cluster, self)
         endpoints = [cluster.client_endpoint(name) for name in nodes or sorted(cluster.nodes)]
@@ -189,7 +195,7 @@ class Client:
             rng.shuffle(endpoints)
         self.core = ClientCore(endpoints, self.wire, rng=Random(rng.getrandbits(64)), max_outstanding=64)
         self.core.links.reads_near = endpoints[0] < endpoints[-1]  # every second client
-        self.watches = Watches(self.core, self.wire)
+        self.watches = Watches(self.core, self.wire, lingers=cluster.swarm.many_watches)
         self._wake_at: float | None = None
         self._is_closed = False
 
@@ -248,6 +254,8 @@ class Client:
                     self.core.on_frame(number, payload, self.now)
             elif socket is not None:
                 for parts in socket.receive():
+                    if is_pulse_topic(parts[0]):
+                        self._counts["watch pulse"] += 1
                     self.watches.on_message(number, parts, self.now)
 
     def _arrange(self) -> None:
@@ -291,10 +299,13 @@ class Audience:
         self.membership = oracles.membership
         self.newest_told = newest_told  # the newest revision that any client was told
         self.is_closing = False
-        self.spectators = [
-            Spectator(self, f"w{number}", Random(rng.getrandbits(64)))
-            for number in range(1, cluster.swarm.watchers + 1)
-        ]
+        self.spectators: list[Spectator] = []
+        for number in range(1, cluster.swarm.watchers + 1):
+            name, own_rng = f"w{number}", Random(rng.getrandbits(64))
+            if cluster.swarm.many_watches and number % 4 == 1:
+                self.spectators += Party(self, name, own_rng).spectators
+            else:
+                self.spectators.append(Spectator(self, name, own_rng))
 
     def start(self) -> None:
         for spectator in self.spectators:
@@ -328,15 +339,41 @@ class Audience:
                     raise Violation("; ".join(complaints[:MAX_REPORTED]))
 
 
+class Party:
+    """Spectators that share a client. Most of them watch a range that no other one of the party has."""
+
+    def __init__(self, audience: Audience, name: str, rng: Random) -> None:
+        client, keys = Client(audience.cluster, rng, self._look), audience.cluster.swarm.key_names
+        self.spectators = []
+        for seat in range(PARTY_SIZE):
+            key = keys[seat % len(keys)]
+            span = key, key + bytes([0, seat])  # it has only that key, and is still a stream of its own
+            self.spectators.append(Spectator(audience, f"{name}/{seat}", rng, client, span))
+
+    def _look(self) -> None:
+        for spectator in self.spectators:
+            spectator.look()
+
+
 class Spectator:
     """One client and the one watch that it has at a time. Owned by the audience."""
 
-    def __init__(self, audience: Audience, name: str, rng: Random) -> None:
+    def __init__(
+        self,
+        audience: Audience,
+        name: str,
+        rng: Random,
+        party_client: Client | None = None,
+        own_span: tuple[bytes, bytes] | None = None,
+    ) -> None:
         self.name = name
         self._audience = audience
         self._cluster = audience.cluster
         self._rng = rng
-        self._client = Client(self._cluster, rng, self.look)
+        self._client = party_client or Client(self._cluster, rng, self.look)
+        self._own_span = own_span  # None: it is in no party
+        # A party's client has many more turns, and a request for progress would mend what a pulse has missed.
+        self._progress_chance = 0.01 if party_client is None else 0.01 / PARTY_SIZE
         self._watch: Watch | None = None
         self._is_slow = False
         self._is_late = False  # a slow one has something to take, and will
@@ -364,6 +401,8 @@ class Spectator:
         span, path = rng.choice(spans), b""
         if swarm.trees and rng.random() < 0.4:
             path = rng.choice([b"/k", b"/k/0", b"/k1"])
+        if self._own_span is not None and rng.random() < 0.9:
+            span, path = self._own_span, b""
         self._begin(*span, start, path)
 
     def _begin(self, key: bytes, range_end: bytes, start_revision: int, path: bytes = b"") -> None:
@@ -423,7 +462,7 @@ class Spectator:
         elif not self._is_late and self._watch is not None and self._watch.queue:
             self._is_late = True
             self._cluster.schedule.after(self._rng.uniform(0.05, 1.5), self._take_late)
-        if self._watch is not None and self._rng.random() < 0.01:
+        if self._watch is not None and self._rng.random() < self._progress_chance:
             self._client.watches.request_progress(self._watch, self._client.now)
         self._see_to_end()
 
@@ -469,7 +508,7 @@ class Spectator:
         if watch.is_established and revision <= self._audience.model.revision:
             self._record.promise(revision)
         self._client.watches.cancel(watch)
-        if self._rng.random() < 0.3:
+        if self._own_span is None and self._rng.random() < 0.3:
             self.count()
             self._client.close()
             self._client = Client(self._cluster, self._rng, self.look)
@@ -502,10 +541,10 @@ class Spectator:
         )
 
     def count(self) -> None:
-        """What the library counted, for coverage."""
-        for name, number in self._client.core.counters.items():
-            if name.startswith("watch_"):
-                self._cluster.trace.counts[name.replace("_", " ")] += number
+        """What the library counted, for coverage. It is taken away, because a party shares its counters."""
+        counters = self._client.core.counters
+        for name in [each for each in counters if each.startswith("watch_")]:
+            self._cluster.trace.counts[name.replace("_", " ")] += counters.pop(name)
 
 
 @contextmanager
@@ -515,6 +554,9 @@ def bounded_watches(swarm: Swarm) -> Iterator[None]:
     before, pause_seconds = watch_state.MAX_BATCHES, streams.PAUSE_SECONDS_PER_SUBSCRIBER
     for module in (watching, watch_queues, watch_state):
         vars(module)["MAX_BATCHES"] = FEW_BATCHES if swarm.tiny_queues else before
+    pulse_bytes = hub.PULSE_BYTES
+    if swarm.tiny_queues:
+        vars(hub)["PULSE_BYTES"] = FEW_PULSE_BYTES
     if swarm.crowds:
         vars(streams)["PAUSE_SECONDS_PER_SUBSCRIBER"] = streams.MAX_PAUSE_SECONDS
     try:
@@ -523,3 +565,4 @@ def bounded_watches(swarm: Swarm) -> Iterator[None]:
         for module in (watching, watch_queues, watch_state):
             vars(module)["MAX_BATCHES"] = before
         vars(streams)["PAUSE_SECONDS_PER_SUBSCRIBER"] = pause_seconds
+        vars(hub)["PULSE_BYTES"] = pulse_bytes

@@ -132,6 +132,7 @@ EXPECTED = (
     "watch new epochs",
     "watch of a tree",
     "watch overflows",
+    "watch pulse",
     "watch resumed",
     "watch silences",
     "watcher's connection ended",

@@ -15,13 +15,14 @@ from random import Random
 from typing import cast
 
 from actors import System
-from actors.memory_transport import MemoryFrame, MemoryTransport
+from actors.memory_transport import MemoryFrame
 from actors.transport import PEER_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import Origin, origin_of
 from kvstore.node.node import LIMITS
 from kvstore.node.store_applier import StoreApplier
+from kvstore.node.watch_channels import Port
 from kvstore.node.wiring import build_system
 from kvstore.protocol.admin import join_address
 from kvstore.state_machine.state_machine import StoreMachine
@@ -34,6 +35,7 @@ from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.bounds import bound_store, bounds_of
 from tests.simulator.clocks import NodeClock, Schedule
 from tests.simulator.disk import HostileDisk, directory_of
+from tests.simulator.named_subscribers import NamingTransport
 from tests.simulator.network import FaultyNetwork
 from tests.simulator.rules.ledger import Directory, Ledger
 from tests.simulator.rules.witness import Witness
@@ -216,9 +218,9 @@ class Cluster:
         settings = settings_of(node.name, self._founders, self.swarm)
         self._serve(node, settings, directory, origin_of(directory, settings))
 
-    def _transport(self) -> MemoryTransport:
+    def _transport(self) -> NamingTransport:
         limits = replace(LIMITS, peer_frames=8, drain_frames=4) if self.swarm.tiny_queues else LIMITS
-        return self.network.memory.transport(limits)
+        return NamingTransport(self.network.memory, limits)
 
     def date_of(self, node: SimulatedNode) -> float:
         return node.date_at_start + self.schedule.now + node.clock.busy_seconds
@@ -229,10 +231,11 @@ class Cluster:
         swarm = self.swarm
         node.data = self.ledger.directory(node.name, node.storage_id)
         storage = directory.open_log(segment_bytes=swarm.segment_bytes, drops_bodies=True)
+        transport = self._transport()
         node.system = build_system(
             settings,
             cast(Storage, WatchedStorage(storage, node, node.watcher)),
-            transport=self._transport(),
+            transport=transport,
             clock=node.clock,
             unix_time=partial(self.date_of, node),
             rng=Random(node.rng.getrandbits(64)),
@@ -243,6 +246,7 @@ class Cluster:
         gateway, replication, applier = actors["gateway"], actors["replication"], actors["applier"]
         assert isinstance(gateway, GatewayActor) and isinstance(applier, StoreApplier)
         assert isinstance(replication, ReplicationActor)
+        applier._watch_port = Port(transport.has_subscriber)
         node.core, node.applier, node.gateway = replication._core, applier, gateway
         node.core.config = bounds_of(node.core.config, swarm)
         node.witness = Witness(self.ledger, node.data, node.core, self.trace)

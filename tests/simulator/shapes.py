@@ -27,6 +27,7 @@ def plain(swarm: Swarm) -> Swarm:
         busy_apply=0.0,
         overtakes=False,
         keeping=False,
+        many_watches=False,
     )
 
 
@@ -170,6 +171,11 @@ def coming_and_going(swarm: Swarm) -> Swarm:
 def crowded(swarm: Swarm) -> Swarm:
     """Streams that hold for a moment what they have to say, as for many who hear it."""
     return replace(plain(swarm), watchers=8, clients=4, think_seconds=0.02, impatient=0.0, crowds=True)
+
+
+def pulsed(swarm: Swarm) -> Swarm:
+    """Clients with pulses beside others without. Much is lost, and half of all runs have crowds."""
+    return replace(attentive(swarm), watchers=5, many_watches=True, crowds=swarm.batches)
 
 
 def leasing(swarm: Swarm) -> Swarm:
@@ -325,6 +331,7 @@ SHAPES: dict[str, Shape] = {
     LIBRARY: embedded,
     "peaceful": peaceful,
     "plain": plain,
+    "pulsed": pulsed,
     "reshuffled": reshuffled,
     "restless": restless,
     RETURNS: returning,

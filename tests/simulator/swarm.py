@@ -70,6 +70,7 @@ class Swarm:
     bends: bool  # one node's state goes bad; what else would heal or spread that is off then
     # Watchers.
     crowds: bool  # each stream holds what it has to say for a moment, as for many who hear it
+    many_watches: bool  # every fourth client that watches has enough streams for pulses; connections linger
     # How often troubles begin: mean time between two of one kind, in election timeouts.
     calm: float
     # What else clients do.
@@ -193,6 +194,7 @@ def draw(rng: Random, size: int | None = None) -> Swarm:
         overtakes=on(),
         date_jumps=on(),
         keeping=on(),
+        many_watches=on() and on(),
     )
 
 

@@ -1,0 +1,26 @@
+"""A transport whose watch port tells its connections apart, as that of a real node without keys does.
+
+A node sends pulses only to a connection that it knows by name.
+"""
+
+from __future__ import annotations
+
+from actors.memory_transport import MemoryFrame, MemoryTransport, _Port
+
+
+class NamingTransport(MemoryTransport):
+    """Reports each subscription with its subscriber's name. Only a topic's last departure is reported."""
+
+    _subscriber = b""  # whose frame is arriving; empty: nobody's
+
+    def has_subscriber(self, connection: bytes) -> bool:
+        return connection.decode() in self._network._subscribers
+
+    def _arrive_from_subscriber(self, port: _Port, frame: MemoryFrame, asked_at: float) -> None:
+        self._subscriber = frame.source.encode()
+        super()._arrive_from_subscriber(port, frame, asked_at)
+        self._subscriber = b""
+
+    def _arrive(self, port: _Port, frame: tuple[bytes, bytes]) -> None:
+        connection, payload = frame
+        super()._arrive(port, (self._subscriber or connection, payload))
