@@ -224,3 +224,16 @@ def test_nodes_outlive_any_frames_of_channels_and_any_losses(seed):
     desk.frames()
     desk.write(1)
     assert len(desk.events()) == 1
+
+
+def test_a_channel_gets_pulses_under_its_first_topic_until_it_withdraws_that(desk):
+    def topics_heard():
+        desk.frames()
+        return {parts[0] for frame in desk.frames(1.0) for parts in channels.decode_messages(frame)}
+
+    first, second = b"\x00H11111111", b"\x00H22222222"
+    for topic in TOPIC, first, second:
+        desk.subscribe(topic)
+    assert topics_heard() == {first}
+    desk.send(channels.UNSUBSCRIBE + first, channels.OWN_WATCHES)
+    assert topics_heard() == {TOPIC}

@@ -64,6 +64,26 @@ def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order
     assert woken < 6 * CONTENDERS, "an end wakes more than the next one"
 
 
+def test_a_waiter_reads_the_queue_again_only_if_its_predecessor_has_changed() -> None:
+    store = Store()
+    first, second, third = queue(store, 3)
+
+    def ranges_of_next_look() -> int:
+        third.step = third.steps.send(False)  # its wait is over, and nothing has come
+        _, *ranges = store.answer(third.step).results
+        third.go_as_far_as_it_can()
+        return len(ranges)
+
+    assert [ranges_of_next_look(), ranges_of_next_look()] == [0, 0]
+    assert third.step.key == second.place.key
+    store.revoke(second.id)
+    assert [ranges_of_next_look(), ranges_of_next_look()] == [1, 0]
+    assert third.step.key == first.place.key
+    store.revoke(third.id)
+    with pytest.raises(NotHeld):
+        ranges_of_next_look()
+
+
 def test_an_end_between_the_look_and_the_watch_is_seen() -> None:
     store = Store()
     first, second = queue(store, 2)
