@@ -76,6 +76,7 @@ def examples() -> dict[str, list[bytes]]:
             watch.encode_stream_header(EPOCH, 1, 7),
             watch.encode_events([]),
         ],
+        "pulse": [b"\x00H" + bytes(range(8)), *watch.encode_pulse(7, [(TOPIC, EPOCH, 1)])],
         "path message": [KEY, watch.encode_path_header(EVENT), VALUE],
         "cluster message": [
             protocol.CLUSTER_TOPIC,
