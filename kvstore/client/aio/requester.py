@@ -74,7 +74,11 @@ class AsyncRequester:
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
         self._engine = Engine(
-            endpoints, max_outstanding=self._max_outstanding, keys=self._keys, name=self._name
+            endpoints,
+            max_outstanding=self._max_outstanding,
+            keys=self._keys,
+            name=self._name,
+            runs_between_calls=True,
         )
         self._engine.core.links.reads_near = self._reads == "near"
         self._engine.connections.on_descriptor = self._on_descriptor

@@ -51,7 +51,9 @@ class Engine:
         max_outstanding: int,
         keys: ClientKeys | None = None,
         name: str | None = None,
+        runs_between_calls: bool = False,
     ) -> None:
+        """`runs_between_calls` says that the owner calls run_until_idle() in time while no caller waits."""
         if not hasattr(select, "poll"):  # first, because such a system also lacks what follows
             raise SystemUnsupported
         program = this_program(name)
@@ -65,15 +67,19 @@ class Engine:
             from kvstore.client.engine.endpoints import EndpointsOfFile
 
             self.core.links.key_file = EndpointsOfFile(keys)
-        self.watches = Watches(self.core, self.connections, has_keys=keys is not None)
+        self._has_keys, self._runs_between_calls = keys is not None, runs_between_calls
+        self.watches = self._new_watches(self.core, self.connections)
         self.looked_at = 0.0  # when the sockets were last looked at
         self._reports_seen = 0  # how many reports the sockets had made when it last sent
         self.on_mend: Callable[[], None] = lambda: None  # must forget all descriptors, and look again soon
-        self._max_outstanding, self._has_keys = max_outstanding, keys is not None
+        self._max_outstanding = max_outstanding
         self._is_closed = False
         self._is_torn = False  # mend() has begun and not ended, because it was interrupted, too
         self._stranded_calls: dict[Call, None] = {}  # empty unless it is torn
         self._stranded_watches: dict[Watch, None] = {}
+
+    def _new_watches(self, core: ClientCore, connections: Connections) -> Watches:
+        return Watches(core, connections, has_keys=self._has_keys, lingers=self._runs_between_calls)
 
     def send(self, now: float) -> None:
         """Sends what can be sent. Call run_until_idle() before waiting for a descriptor."""
@@ -170,7 +176,7 @@ class Engine:
         core = ClientCore(endpoints, connections, rng=rng, max_outstanding=self._max_outstanding)
         core.replace(self.core, calls)
         core.links.why_unknown = connections.why_unknown
-        watches = Watches(core, connections, has_keys=self._has_keys)
+        watches = self._new_watches(core, connections)
         watches.has_room, watches.on_users = self.watches.has_room, self.watches.on_users
         self.connections, self.core, self.watches, self._reports_seen = connections, core, watches, -1
         core.counters["interrupts"] += 1
