@@ -15,6 +15,7 @@ import h11
 from kvstore.etcd.errors import STOPPED, Refusal
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection
 from kvstore.etcd.server.json_gateway import Exchange, Gateway, Headers, last_line
+from kvstore.etcd.unread import Unread
 
 MAX_HEADER_BYTES: Final = 1 << 20  # per request, as in Go
 MAX_UNREAD_BYTES: Final = 1 << 18  # of a request's body, before the client has to wait
@@ -49,8 +50,8 @@ class Http1Exchange(Exchange):
 class Http1Protocol(Connection):
     """Serves one client until either side closes the connection."""
 
-    def __init__(self, others: set[Connection], gateway: Gateway) -> None:
-        super().__init__(others)
+    def __init__(self, others: set[Connection], unread: Unread, gateway: Gateway) -> None:
+        super().__init__(others, unread)
         self._gateway = gateway
         self._state = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEADER_BYTES)
         self._news = asyncio.Event()  # the client has sent something, or has ended its side
@@ -89,11 +90,12 @@ class Http1Protocol(Connection):
 
     def pause_writing(self) -> None:
         self._room.clear()
-        self.is_backed_up = True
+        self.note_backlog(is_backed_up=True)
 
     def resume_writing(self) -> None:
         self._room.set()
-        self.is_backed_up, self.stuck_looks = False, 0
+        self.note_backlog(is_backed_up=False)
+        self.stuck_looks = 0
 
     # -- called by the server ----------------------------------------------------------------------------
 

@@ -92,7 +92,6 @@ class Server:
             host, port, *_ = self._listener.getsockname()
             raise AddressUnusable(explain(host, port, error)) from None
         self._listener.setblocking(False)
-        self.proxy.unread.readers = self.connections
         self.proxy.standby.has_clients = lambda: bool(self.connections)
         self._await_connections()
         if self._certificate is not None:
@@ -204,7 +203,7 @@ class FirstBytes(Connection):
     """A connection until it is known whether the client speaks HTTP/2 or HTTP/1.1."""
 
     def __init__(self, server: Server) -> None:
-        super().__init__(server.connections)
+        super().__init__(server.connections, server.proxy.unread)
         self._server = server
         self._data = b""
 
@@ -225,7 +224,7 @@ class FirstBytes(Connection):
         if self._data.startswith(_HTTP_2):
             protocol = Http2Protocol(server.connections, server.proxy, table.BY_PATH, server.gateway)
         else:
-            protocol = Http1Protocol(server.connections, server.gateway)
+            protocol = Http1Protocol(server.connections, server.proxy.unread, server.gateway)
         self.connection_lost(None)
         self.transport.set_protocol(protocol)
         protocol.connection_made(self.transport)

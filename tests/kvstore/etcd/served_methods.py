@@ -25,6 +25,7 @@ from kvstore.etcd.server.connection import Connection
 from kvstore.etcd.server.http1 import Http1Protocol
 from kvstore.etcd.server.http2 import Http2Protocol
 from kvstore.etcd.server.json_gateway import Gateway
+from kvstore.etcd.unread import Unread
 from tests.harness.waiting import until
 
 WAIT_SECONDS = 30.0
@@ -41,6 +42,7 @@ class Desk:
         self.may_answer = asyncio.Event()
         self.has_time = False  # for "busy"
         self.traffic = CallCounters()
+        self.unread = Unread()
         self.shares = SimpleNamespace(give_way=lambda: asyncio.sleep(0))
         self.on_long: Callable[[], None] = lambda: None  # before a long answer begins
 
@@ -160,7 +162,9 @@ def with_served(scenario: Callable[[Served], Awaitable[None]]) -> None:
         methods = {method.path: method for method in METHODS}
         connections: set[Connection] = set()
         loop = asyncio.get_running_loop()
-        http1 = await loop.create_server(lambda: Http1Protocol(connections, gateway), "127.0.0.1", 0)
+        http1 = await loop.create_server(
+            lambda: Http1Protocol(connections, desk.unread, gateway), "127.0.0.1", 0
+        )
         http2 = await loop.create_server(
             lambda: Http2Protocol(connections, desk, methods, gateway), "127.0.0.1", 0
         )

@@ -1,0 +1,74 @@
+"""A proxy spends no steps on connections and messages that need none."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import Mock
+
+from kvstore.etcd.method import Caller
+from kvstore.etcd.proto.messages import PutRequest
+from kvstore.etcd.server import http2
+from tests.harness.waiting import until
+from tests.kvstore.etcd.called_proxy import with_proxy
+from tests.kvstore.etcd.served_methods import Served, framed, with_served
+
+
+def test_only_an_open_connection_with_unread_bytes_is_looked_at():
+    async def scenario(served: Served) -> None:
+        backed_up = served.desk.unread.backed_up
+        quiet, slow = await served.connect(), await served.connect()
+        await quiet.call("/test.KV/Long", PutRequest())
+        assert not backed_up
+        slow.keeps_windows_shut = True
+        await slow.send(slow.begin("/test.KV/Talk"), framed(PutRequest(key=b"flood", value=bytes(10_000))))
+        await until(lambda: backed_up)
+        [connection] = backed_up
+        await slow.close()
+        await until(lambda: len(served.connections) == 1)
+        connection._flush()  # as one that was due when the connection ended
+        assert not backed_up
+
+    with_served(scenario)
+
+
+def test_a_connection_of_http1_is_looked_at_while_its_socket_is_full():
+    async def scenario(served: Served) -> None:
+        _, writer = await asyncio.open_connection("127.0.0.1", served.http1_port)
+        await until(lambda: served.connections)
+        [connection] = served.connections
+        for step, is_backed_up in (connection.pause_writing, True), (connection.resume_writing, False):
+            step()
+            assert (connection in served.desk.unread.backed_up) == is_backed_up
+        connection.pause_writing()
+        writer.close()
+        await until(lambda: not served.connections)
+        assert not served.desk.unread.backed_up
+
+    with_served(scenario)
+
+
+def test_only_the_rest_of_a_message_has_a_timeout(monkeypatch):
+    async def scenario(served: Served) -> None:
+        client, message = await served.connect(), framed(PutRequest(key=b"a"))
+        stream_id = client.begin("/test.KV/Talk")
+        await client.send(stream_id, message)
+        await client.messages_of(stream_id, 1)
+        monkeypatch.setattr(http2, "asyncio", spy := Mock(wraps=asyncio))
+        await client.send(stream_id, message)
+        await client.messages_of(stream_id, 2)
+        assert spy.timeout.call_count == 0
+        await client.send(stream_id, message + message[:3])
+        await client.messages_of(stream_id, 3)
+        spy.timeout.assert_called_once_with(http2.SILENCE_SECONDS)
+
+    with_served(scenario)
+
+
+def test_a_known_caller_is_identified_without_a_timeout(monkeypatch):
+    async def scenario(called) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(called.proxy.logins, "identify", lambda *_, **__: True)
+            patch.setattr(asyncio, "timeout", None)
+            await called.proxy.identify(Caller())
+
+    with_proxy(scenario)
