@@ -29,8 +29,16 @@ _QUIET_SECONDS: Final = 1.0
 class Headroom:
     """Reads the limits only when it is asked, so it costs an idle process nothing."""
 
-    def __init__(self, floor_bytes: int, collect: Callable[[], object] = lambda: None) -> None:
-        """`collect` frees what the process can spare. It is called when the reserve of a node is in use."""
+    def __init__(
+        self,
+        floor_bytes: int,
+        collect: Callable[[], object] = lambda: None,
+        want_tidy: Callable[[], object] = lambda: None,
+    ) -> None:
+        """`collect` frees what the process can spare. It is called when the reserve of a node is in use.
+
+        `want_tidy` asks the owner for one more call of tidy()."""
+        self._want_tidy = want_tidy
         self._floor_bytes = floor_bytes
         self._collect = collect
         self._gauge = MemoryGauge()
@@ -48,6 +56,7 @@ class Headroom:
     def has(self, wanted_bytes: int) -> bool:
         """Tells whether at least `wanted_bytes` are free."""
         now, self._was_asked = monotonic(), True
+        self._want_tidy()
         if now - self._read_at >= (_FRESH_SECONDS if self._free_bytes >= wanted_bytes else _SETTLE_SECONDS):
             self._read(now)
         return self._free_bytes >= wanted_bytes
@@ -57,6 +66,8 @@ class Headroom:
         if self._was_asked and (now := monotonic()) >= max(self._read_at + _QUIET_SECONDS, self._return_at):
             self._was_asked = False
             self._read(now)
+        elif self._was_asked:
+            self._want_tidy()
 
     def _read(self, now: float) -> None:
         self._free_bytes, self._read_at = self._gauge.read().free_bytes, now

@@ -178,6 +178,7 @@ class Engine:
         core.links.why_unknown = connections.why_unknown
         watches = self._new_watches(core, connections)
         watches.has_room, watches.on_users = self.watches.has_room, self.watches.on_users
+        watches.on_queue = self.watches.on_queue
         self.connections, self.core, self.watches, self._reports_seen = connections, core, watches, -1
         core.counters["interrupts"] += 1
         for call in calls:

@@ -7,6 +7,7 @@ is decided in `watches.py`.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 
 from kvstore.client.engine.watch import (
     MAX_BATCHES,
@@ -23,8 +24,9 @@ from kvstore.protocol.watch import StreamHeader
 class Queues:
     """Owned by the watches of one client."""
 
-    def __init__(self, counters: Counter[str]) -> None:
+    def __init__(self, counters: Counter[str], on_fed: Callable[[], None]) -> None:
         self._counters = counters
+        self._on_fed = on_fed
         self._fed: dict[Watch, None] = {}  # an ordered set; has each watch with a batch, unless it has ended
 
     def nonempty(self) -> list[Watch]:
@@ -32,7 +34,9 @@ class Queues:
         self._fed = {watch: None for watch in self._fed if watch.queue}
         return list(self._fed)
 
-    def adopt(self, watch: Watch) -> None:
+    def note_fed(self, watch: Watch) -> None:
+        if not self._fed:
+            self._on_fed()
         self._fed[watch] = None
 
     def forget(self, watch: Watch) -> None:
@@ -102,6 +106,6 @@ class Queues:
         self.put(watch, WatchBatch(min(watch.next_revision - 1, watch.store_revision), []))
 
     def put(self, watch: Watch, batch: WatchBatch) -> None:
-        self._fed[watch] = None
+        self.note_fed(watch)
         watch.queue.append(batch)
         watch.queued_bytes += size_bytes_of(batch)
