@@ -155,7 +155,7 @@ def _program(text: str) -> Path:
     return Path(text).absolute()
 
 
-def shared_options(command: str, description: str | None, output: Path) -> argparse.ArgumentParser:
+def shared_options(command: str, description: str | None, output: Path | None) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=command, description=description)
     add = parser.add_argument
     add("--rounds", type=int, default=3, help="the medians count (default 3)")
@@ -164,7 +164,8 @@ def shared_options(command: str, description: str | None, output: Path) -> argpa
     add("--beside", type=_program, metavar="PROGRAM", help="compare with another .venv/bin/assent, not etcd")
     add("--etcd", type=_program, metavar="PROGRAM", help="default: $ETCD, or that of `make newest-etcd`")
     add("--directory", type=Path, help="where the nodes' data go while it runs (default: temporary)")
-    add("--output", type=Path, default=output, help=f"default: bench/results/{output.name}")
+    if output is not None:
+        add("--output", type=Path, default=output, help=f"default: bench/results/{output.name}")
     return parser
 
 

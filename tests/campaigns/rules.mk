@@ -217,6 +217,11 @@ campaign-pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
 campaign-large: $(VENV)/.run
 	$(BIN)/python -m bench.large $(if $(SHAPES),--shapes $(SHAPES) --results build/large.json)
 
+## [AXES=watches-own] Measure how the cost grows with watches, leases, connections, waiters and workers;
+## ten minutes; needs golang-go and golang-etcd-server-dev
+campaign-growth: $(VENV)/.run
+	$(BIN)/python -m bench.growth $(if $(AXES),--axes $(AXES))
+
 ## Measure the figures of bench/README.md; up to two hours
 # If a program misses its target, the others still run. The table at the end shows it.
 campaign-figures: $(VENV)/.run

@@ -29,7 +29,7 @@ NEEDS = {
     "openssl": "endurance",
     "patroni": "patroni",
     "pg_ctlcluster": "patroni django",
-    "go": "move",
+    "go": "move growth",
     "mmdebstrap": "engines guest",
     "qemu-system-x86_64": "guest",
     "ssh": "guest",

@@ -1,0 +1,1 @@
+"""Measures how the cost grows with watches, leases, connections, waiters and workers."""

@@ -1,0 +1,121 @@
+"""The load through Assent's client, with the orders of growth.go. Another checkout's Python can run it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from collections.abc import Coroutine
+from uuid import uuid4
+
+import zmq
+
+from assentd import AsyncClient, Queue
+
+AT_ONCE = 50
+LINE_WAITERS, LINE_TTL_SECONDS = 20, 3
+
+
+def fail(*reason: object) -> None:
+    print("something was lost:", *reason, file=sys.stderr, flush=True)
+    os._exit(1)
+
+
+class Load:
+    def __init__(self, kind: str, endpoint: str) -> None:
+        self.kind, self.size, self.kept = kind, 0, list[object]()
+        self.client, self.rival = (AsyncClient(endpoint, timeout_seconds=60) for _ in range(2))
+        self.queue = Queue(self.client, "/queue")
+        self.topics: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.SUB)
+        self.done, self.release = asyncio.Semaphore(0), asyncio.Semaphore(0)
+        self.waiters: list[asyncio.Task[None]] = []  # at the end of the line
+
+    async def contend(self, client: AsyncClient, ttl_seconds: int = 10) -> None:
+        while True:
+            async with client.lock("/lock", ttl_seconds=ttl_seconds):
+                self.done.release()
+                await self.release.acquire()
+
+    async def work(self) -> None:
+        while True:
+            async with self.queue.take():
+                self.done.release()
+
+    def keep(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        self.kept.append(task := asyncio.create_task(work))
+        task.add_done_callback(fail)
+        return task
+
+    async def add(self, number: int) -> None:
+        client = self.client
+        if self.kind == "watches":
+            self.kept.append(
+                await client.watch(f"/w/{number}", on_batch=lambda _: self.done.release(), on_end=fail)
+            )
+        elif self.kind == "leases":
+            self.kept.append(await client.lease(10, on_lost=fail))
+        elif self.kind == "topics":  # of other programs, with keys that have little in common
+            self.topics.subscribe(f"/services/{uuid4()}/config")
+        elif self.kind == "line":  # the places of other programs
+            lease = await client.grant_lease(3600)
+            await client.put(f"/lock/{lease.id:x}", "", lease=lease.id)
+        else:
+            self.keep(self.contend(client) if self.kind == "waiters" else self.work())
+
+    async def has_all(self) -> bool:
+        if self.kind == "topics":  # the node answers this topic after it has taken the others
+            self.topics.subscribe(b"\0I" + os.urandom(8))
+            await asyncio.to_thread(self.topics.recv_multipart)
+        path = {"waiters": "/lock/", "workers": "/queue/takers/"}.get(self.kind)
+        return path is None or (await self.client.prefix(path, count_only=True)).count >= self.size
+
+    async def grow(self, size: int) -> None:
+        is_first = self.size == 0
+        if self.kind == "topics" and is_first:
+            self.topics.sndhwm = 0
+            self.topics.connect((await self.client.status()).watch_endpoint)
+        while self.size < size:
+            first, self.size = self.size, min(size, self.size + AT_ONCE)
+            await asyncio.gather(*map(self.add, range(first, self.size)))
+            while not await self.has_all():
+                await asyncio.sleep(0.02)
+        if self.kind == "line":
+            await self.queue_up_anew()
+        elif self.kind in ("waiters", "topics") and is_first:
+            for client in (self.client, self.rival) if self.kind == "topics" else ():
+                self.keep(self.contend(client))
+            await self.done.acquire()
+
+    async def queue_up_anew(self) -> None:
+        for waiter in self.waiters:
+            waiter.remove_done_callback(fail)
+            waiter.cancel()
+        self.waiters = [self.keep(self.contend(self.client, LINE_TTL_SECONDS)) for _ in range(LINE_WAITERS)]
+        await asyncio.sleep(LINE_TTL_SECONDS)  # the first look reads the whole line
+
+    async def operate(self) -> None:
+        if self.kind in ("waiters", "topics"):
+            await asyncio.sleep(0.02)  # so that the last holder waits again
+            self.release.release()
+        else:
+            await (self.queue.put("job") if self.kind == "workers" else self.client.put("/w/0", "value"))
+        if self.kind not in ("leases", "line"):
+            await self.done.acquire()
+
+
+async def main(kind: str, endpoint: str) -> None:
+    load = Load(kind, endpoint)
+    await load.client.put("/ready", "")
+    print("{}", flush=True)
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        order = json.loads(line)
+        if "size" in order:
+            await load.grow(order["size"])
+        for _ in range(order.get("operations", 0)):
+            await load.operate()
+        print("{}", flush=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
