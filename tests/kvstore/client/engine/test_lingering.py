@@ -83,3 +83,13 @@ def test_an_async_client_keeps_its_connection_and_a_blocking_client_closes_it() 
             pass
         assert blocking._engine.watches._subscribers.all() == []
         assert asyncio.run(kept_by_async_client()) == 1
+
+
+def test_a_connection_that_has_served_outlasts_a_watch_that_is_cancelled_at_once() -> None:
+    """A lock's holder cancels the watch of its key like that if it releases just after the watch's start."""
+    desk = lingering_desk()
+    first = desk.established()
+    connection = first.subscriber.connection
+    desk.watches.cancel(first)
+    desk.watches.cancel(desk.watch())
+    assert list(desk.wire.topics) == [connection]
