@@ -96,7 +96,7 @@ class Load:
 
     async def operate(self) -> None:
         if self.kind in ("waiters", "topics"):
-            await asyncio.sleep(0.02)  # so that the last holder waits again
+            await asyncio.sleep(0.03)  # so that the holder watches its key, and the last one waits again
             self.release.release()
         else:
             await (self.queue.put("job") if self.kind == "workers" else self.client.put("/w/0", "value"))
