@@ -65,6 +65,7 @@ class Contact:
         self._guards: set[asyncio.Timeout] = set()
         self._guard_of: WeakKeyDictionary[Watch, asyncio.Timeout] = WeakKeyDictionary()
         self._standing: dict[Watch, tuple[int, int]] = {}  # the revision that it waits for, and the beats
+        self._settled: object = None  # the state of the last search, if that found no watch behind
 
     async def follow(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -163,10 +164,19 @@ class Contact:
     def _find_stalled(self) -> None:
         """A node that serves a watch tells its revision twice a second, even if the range has no changes."""
         watches = self._client.lowlevel.watches
+        state = watches, watches.setbacks, self._revision
+        if state == self._settled:
+            return  # no watch can have fallen behind
+        behind = [
+            watch
+            for watch in watches.active()
+            if (watch.next_revision <= self._revision or not watch.is_established)
+            and not isinstance(watch, ClusterWatch)
+        ]
+        self._settled = None if behind else state
         before, self._standing = self._standing, {}
-        for watch in watches.active():
-            is_behind = watch.next_revision <= self._revision or not watch.is_established
-            if not is_behind or watch.queue or isinstance(watch, ClusterWatch):
+        for watch in behind:
+            if watch.queue:
                 continue  # with a queue, it is the watch's client that is slow
             if watches.is_put_off(watch):
                 continue  # it waits for memory, and not for its node

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -168,5 +169,35 @@ def test_a_call_waits_for_a_leader_for_a_while_and_for_a_lock_without_end(quick_
         proxy.cluster.lead("n1")
         await proxy.call("/v3lockpb.Lock/Unlock", UnlockRequest(key=held.key))
         assert (await waiting).key != held.key
+
+    with_proxy(scenario)
+
+
+def test_watches_are_searched_for_a_stall_only_after_one_may_have_fallen_behind(monkeypatch):
+    monkeypatch.setattr(contact, "BEAT_SECONDS", 3600)
+
+    async def scenario(proxy: CalledProxy) -> None:
+        watches, beat = proxy.proxy.client.lowlevel.watches, proxy.proxy.contact._beat
+        monkeypatch.setattr(watches, "active", scan := Mock(wraps=watches.active))
+
+        def scans() -> int:
+            """Returns how many of three beats go through the watches."""
+            scan.reset_mock()
+            for _ in range(3):
+                beat()
+            return scan.call_count
+
+        stream = proxy.converse("Watch/Watch")
+        scans()
+        await created(stream, key=b"a")
+        assert (scans(), scans()) == (1, 0)
+        stream.can_read.clear()
+        last = [await put(proxy, b"a") for _ in range(6)][-1]
+        [watch] = [each for each in watches.active() if each.key == b"a"]
+        await until(lambda: watch.next_revision > last)
+        assert (scans(), scans()) == (1, 0)
+        watches.rewind(watch)
+        assert scans() == 3, "it stays behind until its client reads"
+        stream.running.cancel()
 
     with_proxy(scenario)
