@@ -446,6 +446,7 @@ class AsyncClient(AsyncRequester):
                     await answers
         finally:  # also when the task that closes is cancelled
             self._is_closed = True
+            self._lingering.discard(self)
             if self._timer is not None:
                 self._timer.cancel()
             self._engine.close()

@@ -13,7 +13,8 @@ import asyncio
 from asyncio import _get_running_loop
 from collections.abc import AsyncIterator, Callable, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
+from weakref import WeakSet
 
 from kvstore import errors
 from kvstore.client.arguments import Seconds, to_seconds
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from kvstore.client.range_results import RangeResult
 
 HELD_UP_SECONDS: Final = 0.1  # without a look at the sockets: nobody asked, or the loop was held up
+# Only so many clients of a process keep an unused watch connection, because each one holds several files.
+MAX_LINGERING: Final = 16
 
 StateListener = Callable[[State], object]
 
@@ -40,6 +43,8 @@ class AsyncRequester:
 
     The methods that programs call are in `ops/methods.py` and `client.py`. They pass a call to `_ask()`.
     """
+
+    _lingering: ClassVar[WeakSet[AsyncRequester]] = WeakSet()  # the open clients that may keep a connection
 
     def __init__(
         self,
@@ -73,12 +78,14 @@ class AsyncRequester:
 
     def _begin_anew(self, endpoints: Sequence[str]) -> None:
         """Creates all per-process state."""
+        if len(self._lingering) < MAX_LINGERING:
+            self._lingering.add(self)
         self._engine = Engine(
             endpoints,
             max_outstanding=self._max_outstanding,
             keys=self._keys,
             name=self._name,
-            runs_between_calls=True,
+            lingers=self in self._lingering,
         )
         self._engine.core.links.reads_near = self._reads == "near"
         self._engine.connections.on_descriptor = self._on_descriptor

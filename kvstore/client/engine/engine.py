@@ -51,9 +51,9 @@ class Engine:
         max_outstanding: int,
         keys: ClientKeys | None = None,
         name: str | None = None,
-        runs_between_calls: bool = False,
+        lingers: bool = False,
     ) -> None:
-        """`runs_between_calls` says that the owner calls run_until_idle() in time while no caller waits."""
+        """`lingers` keeps unused watch connections. It needs an owner that runs this between calls."""
         if not hasattr(select, "poll"):  # first, because such a system also lacks what follows
             raise SystemUnsupported
         program = this_program(name)
@@ -67,7 +67,7 @@ class Engine:
             from kvstore.client.engine.endpoints import EndpointsOfFile
 
             self.core.links.key_file = EndpointsOfFile(keys)
-        self._has_keys, self._runs_between_calls = keys is not None, runs_between_calls
+        self._has_keys, self._lingers = keys is not None, lingers
         self.watches = self._new_watches(self.core, self.connections)
         self.looked_at = 0.0  # when the sockets were last looked at
         self._reports_seen = 0  # how many reports the sockets had made when it last sent
@@ -79,7 +79,7 @@ class Engine:
         self._stranded_watches: dict[Watch, None] = {}
 
     def _new_watches(self, core: ClientCore, connections: Connections) -> Watches:
-        return Watches(core, connections, has_keys=self._has_keys, lingers=self._runs_between_calls)
+        return Watches(core, connections, has_keys=self._has_keys, lingers=self._lingers)
 
     def send(self, now: float) -> None:
         """Sends what can be sent. Call run_until_idle() before waiting for a descriptor."""

@@ -3,13 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
+from weakref import WeakSet
+
+import pytest
 
 from kvstore.client import AsyncClient, Client
+from kvstore.client.aio import requester
 from kvstore.client.engine.subscribers import LINGER_SECONDS, MIN_PULSED_STREAMS
 from kvstore.client.engine.watches import Watches
 from kvstore.errors import ClientClosed
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.watch.watch_desk import WatchDesk
+
+
+@pytest.fixture(autouse=True)
+def no_other_clients(monkeypatch) -> None:
+    monkeypatch.setattr(requester.AsyncRequester, "_lingering", WeakSet())
 
 
 def lingering_desk() -> WatchDesk:
@@ -93,3 +103,34 @@ def test_a_connection_that_has_served_outlasts_a_watch_that_is_cancelled_at_once
     desk.watches.cancel(first)
     desk.watches.cancel(desk.watch())
     assert list(desk.wire.topics) == [connection]
+
+
+def test_a_connection_that_has_served_a_watch_of_the_cluster_does_not_linger() -> None:
+    """The next watch of the cluster would begin with the unread events of the former one."""
+
+    async def kept() -> int:
+        async with AsyncClient(cluster.endpoints) as client:
+            async with client.watch("/a"), client.watch_cluster():
+                pass
+            return len(client._engine.watches._subscribers.all())
+
+    with FakeCluster(1) as cluster:
+        assert asyncio.run(kept()) == 0
+
+
+def test_only_a_few_clients_of_a_process_keep_a_connection(monkeypatch) -> None:
+    monkeypatch.setattr(requester, "MAX_LINGERING", 2)
+
+    async def kept(count: int) -> list[int]:
+        async with AsyncExitStack() as stack:
+            clients = [await stack.enter_async_context(AsyncClient(cluster.endpoints)) for _ in range(count)]
+            closed.extend(clients)
+            for client in clients:
+                async with client.watch("/a"):
+                    pass
+            return [len(client._engine.watches._subscribers.all()) for client in clients]
+
+    closed: list[AsyncClient] = []
+    with FakeCluster(1) as cluster:
+        assert asyncio.run(kept(3)) == [1, 1, 0]
+        assert asyncio.run(kept(1)) == [1]
