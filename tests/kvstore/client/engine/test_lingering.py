@@ -13,6 +13,7 @@ from kvstore.client.aio import requester
 from kvstore.client.engine.subscribers import LINGER_SECONDS, MIN_PULSED_STREAMS
 from kvstore.client.engine.watches import Watches
 from kvstore.errors import ClientClosed
+from kvstore.protocol import WATCH_SILENCE_SECONDS
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.watch.watch_desk import WatchDesk
 
@@ -62,6 +63,15 @@ def test_a_lingering_connection_that_is_lost_is_closed_and_not_used_again() -> N
     assert list(desk.wire.topics) == [connection]
     second = desk.established()
     assert list(desk.wire.topics) == [second.subscriber.connection] != [connection]
+
+
+def test_short_watches_leave_a_connection_that_has_fallen_silent() -> None:
+    desk = lingering_desk()
+    desk.watches.cancel(desk.established())
+    desk.run(WATCH_SILENCE_SECONDS + 1)
+    assert desk.wire.topics
+    desk.watches.cancel(desk.watch())
+    assert desk.wire.topics == {}
 
 
 def test_a_connection_with_pulses_does_not_linger() -> None:
