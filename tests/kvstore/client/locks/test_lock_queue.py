@@ -9,6 +9,7 @@ import pytest
 from kvstore import protocol
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks import queue as lock_queue
+from kvstore.client.ops.txn import transaction_call
 from kvstore.client.steps import Ask, Change
 from kvstore.errors import EmptyKey, Overloaded, TooLarge
 from tests.harness.draws import draws
@@ -82,6 +83,14 @@ def test_a_waiter_reads_the_queue_again_only_if_its_predecessor_has_changed() ->
     store.revoke(third.id)
     with pytest.raises(NotHeld):
         ranges_of_next_look()
+
+
+def test_a_waiter_that_is_woken_compares_nothing() -> None:
+    """The comparison would fail, and a hand-over would pay for it."""
+    store = Store()
+    _, second = queue(store, 2)
+    plain = transaction_call(second.place._look(second.place._spans()))
+    assert second.steps.send(True).call.body == plain.body != b""
 
 
 def test_an_end_between_the_look_and_the_watch_is_seen() -> None:
