@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvstore.errors import TooLarge
 from kvstore.etcd.errors import COMPACTED
 from kvstore.etcd.proto.messages import RangeRequest, SortOrder, SortTarget
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
@@ -33,5 +34,25 @@ def test_a_waiter_fails_only_if_its_queue_was_created_anew():
         assert not (await proxy.call("KV/Range", before(new_holder))).kvs
         await client.put("/plain/1", "")
         assert not (await proxy.call("KV/Range", before(waiter, b"/plain"))).kvs
+
+    with_proxy(scenario)
+
+
+def test_a_waiter_fails_if_the_check_of_its_queue_is_refused(monkeypatch):
+    async def scenario(proxy: CalledProxy) -> None:
+        client, ask, asked = proxy.proxy.client, proxy.proxy.ask, []
+
+        async def refuse_the_second(call, caller):
+            asked.append(call)
+            if len(asked) == 2:
+                raise TooLarge("too many keys are being sorted")
+            return await ask(call, caller)
+
+        waiter = (await client.put("/other", "")).revision
+        await client.cluster.raise_revision(10**9)
+        await client.put("/lock/1", "", lease=(await client.grant_lease(600, id=1)).id)
+        monkeypatch.setattr(proxy.proxy, "ask", refuse_the_second)
+        await proxy.refused("KV/Range", before(waiter))
+        assert len(asked) == 2
 
     with_proxy(scenario)
