@@ -188,6 +188,7 @@ def test_watches_are_searched_for_a_stall_only_after_one_may_have_fallen_behind(
             return scan.call_count
 
         stream = proxy.converse("Watch/Watch")
+        await proxy.proxy.contact.answered.wait()  # the first revision that it learns causes a search, too
         scans()
         await created(stream, key=b"a")
         assert (scans(), scans()) == (1, 0)

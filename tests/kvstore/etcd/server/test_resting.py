@@ -75,9 +75,10 @@ def test_only_the_rest_of_a_message_has_a_timeout(monkeypatch):
 def test_a_known_caller_is_identified_without_a_timeout(monkeypatch):
     async def scenario(called) -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(called.proxy.logins, "identify", lambda *_, **__: True)
-            patch.setattr(asyncio, "timeout", None)
+            patch.setattr(called.proxy.logins, "identify", identify := Mock(return_value=True))
+            patch.setattr(asyncio, "timeout", timeout := Mock(wraps=asyncio.timeout))
             await called.proxy.identify(Caller())
+        assert (identify.call_count, timeout.call_count) == (1, 0)
 
     with_proxy(scenario)
 
