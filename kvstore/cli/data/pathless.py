@@ -1,4 +1,4 @@
-"""Tells a person who surveys the root path that keys without a first slash are left out.
+"""Tells the user that `ls`, `tree`, `du` and `log` of the root omit keys without a first slash.
 
 Clients of etcd write such keys, as in `etcdctl put foo bar`. Knows the blocking client.
 """
@@ -27,7 +27,7 @@ _OWN_PREFIXES: Final = b"assent/first-users", b"etcd/alarm/"  # Assent writes th
 def note_for(
     invocation: Invocation, client: Client, root: bytes, advice: str = _LIST_KEYS, *, is_due: bool = False
 ) -> str:
-    """Returns the note, or "". With `is_due`, 0 keys get it, too. A failed count fails no command."""
+    """Returns the note, or "" if none is needed or the count fails. `is_due` forces it for a count of 0."""
     if normal_path(root) or not sys.stderr.isatty() or invocation.write_out == "json":
         return ""  # cron would mail the note, and `2>&1` would spoil JSON
     with suppress(AssentError):

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kvstore.client.range_results import RangeResult
 
 HELD_UP_SECONDS: Final = 0.1  # without a look at the sockets: nobody asked, or the loop was held up
-# Only so many clients of a process keep an unused watch connection, because each one holds several files.
+# The most clients per process that keep an idle watch connection. Each connection uses several descriptors.
 MAX_LINGERING: Final = 16
 
 StateListener = Callable[[State], object]

@@ -1,4 +1,4 @@
-"""A person who surveys the root hears of keys without a first slash, and a script does not."""
+"""Listing the root prints a note about keys without a first slash, but only on a terminal."""
 
 from __future__ import annotations
 
