@@ -38,6 +38,12 @@ class CommitSaving:
         if core.commit_index > self._index and core.commit_index > core.saved_commit_index:
             self._index, self.due_at = core.commit_index, now() + SAVE_SECONDS
 
+    def save_if_due(self, now: float) -> None:
+        """To be called at `due_at`. Entries of this turn may have taken the index to the disk already."""
+        self.look(lambda: now)
+        if now >= self.due_at:
+            self.save()
+
     def save(self) -> None:
         self.due_at = inf
         if (hard_state := self._core.take_commit()) is not None:

@@ -78,6 +78,11 @@ class PendingReads:
         if message is not None:
             self._refuse(message, Refused.by_follower(message.tickets, None))
 
+    def postpone(self, seconds: float) -> None:
+        """This node was busy for that long, and could neither ask for a confirmation nor receive one."""
+        self._pending = {context: (until + seconds, read) for context, (until, read) in self._pending.items()}
+        self.due_at += seconds
+
     def refuse_overdue(self, now: float) -> None:
         """To be called at `due_at`."""
         for context in [context for context, (until, _) in self._pending.items() if until <= now]:
