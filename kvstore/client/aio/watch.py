@@ -63,7 +63,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
         if _get_running_loop() is not None:
             self._start()
             self._is_holding = True
-            client._engine.core.hold_back(monotonic())
+            client._engine.core.pause.hold_back(monotonic())
             self._made_by, self._made_after = asyncio.current_task(), client._engine.core.last_call
 
     @abstractmethod
@@ -173,7 +173,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
     def _let_go(self) -> None:
         if self._is_holding:
             self._is_holding = False
-            self._client._engine.core.let_go()
+            self._client._engine.core.pause.let_go()
             self._client._pump_soon()
 
     def _check_process(self) -> None:
