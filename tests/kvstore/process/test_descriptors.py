@@ -8,7 +8,7 @@ import resource
 import pytest
 
 from actors import TransportLimits
-from kvstore.node.node import KEPT_DESCRIPTORS, NODE_DESCRIPTORS, within_open_files
+from kvstore.node.node import KEPT_DESCRIPTORS, LIMITS, NODE_DESCRIPTORS, within_open_files
 
 NO_HARD_LIMIT = resource.RLIM_INFINITY
 
@@ -52,11 +52,11 @@ def test_clients_get_what_the_limit_leaves(
     monkeypatch.setattr(resource, "getrlimit", system.get)
     monkeypatch.setattr(resource, "setrlimit", system.set)
     with caplog.at_level(logging.WARNING):
-        limits = within_open_files(TransportLimits())
+        limits = within_open_files(LIMITS)
     assert system.limits[0] == soft
     assert limits.client_connections == connections
-    is_crowded = connections < TransportLimits().client_connections
-    assert (limits.client_handshake_seconds < TransportLimits().client_handshake_seconds) == is_crowded
+    # A handshake with keys takes three round trips, and each may take 5 s.
+    assert (limits.client_handshake_seconds > 3 * 5) == (connections >= 1024)
     assert len(caplog.records) == (connections < 4096 and system.limits[1] != NO_HARD_LIMIT)
     assert all("LimitNOFILE=" in record.getMessage() for record in caplog.records)
     if soft > 2 * NODE_DESCRIPTORS:
