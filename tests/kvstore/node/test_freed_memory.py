@@ -16,11 +16,18 @@ MIB = 1 << 20
 
 
 # With 190 of 256 MiB, puts would not begin to be refused, but a refusal would not end either.
-@pytest.mark.parametrize(("own_mib", "judged_mib"), [(202, 70), (190, 70), (150, 150)])
-def test_a_node_that_seems_full_first_returns_what_it_has_freed(own_mib, judged_mib, monkeypatch):
+# No malloc_trim() is made while the applier returns the memory in steps.
+@pytest.mark.parametrize(
+    ("own_mib", "is_in_steps", "judged_mib"),
+    [(202, False, 70), (190, False, 70), (150, False, 150), (202, True, 202)],
+)
+def test_a_node_that_seems_full_first_returns_what_it_has_freed(
+    own_mib, is_in_steps, judged_mib, monkeypatch
+):
     own = [own_mib * MIB]
     library = SimpleNamespace(malloc_trim=lambda _: own.append(70 * MIB))
     monkeypatch.setattr(headroom, "ctypes", SimpleNamespace(CDLL=lambda _: library))
     gauge = SimpleNamespace(read=lambda: Memory(own[-1], 256 * MIB - own[-1]))
-    sources = _make_sources(Mock(), MemoryNetwork().transport(), gauge)
+    applier = Mock(returns_memory_in_steps=lambda: is_in_steps)
+    sources = _make_sources(applier, MemoryNetwork().transport(), gauge)
     assert sources.memory().own_bytes == judged_mib * MIB
