@@ -1,10 +1,10 @@
 """What a node does differently while its syncs are slow. Pure: it reads the core, and is told the time.
 
-The loop does nothing else during a sync. So on a slow disk, proposals wait for the end of the turn. All answers
-and heartbeats have left by then, and the proposals of clients and of the applier share one sync.
+The loop does nothing else during a sync. So on a slow disk, proposals wait for the end of the turn. All
+answers and heartbeats have left by then, and the proposals of clients and of the applier share one sync.
 
-They also wait a little for the commit of the last entries. Peers with equally slow disks answer just after
-this node's own sync, and another sync would leave their answers unread.
+They also leave a pause after each sync, or the ticks of leases would keep the loop in one sync after the
+other. Peers with equally slow disks answer within that pause, and work that takes many turns goes on in it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raft.actor_messages import Propose
 from raft.core import Core, Role
 
 SLOW_SYNC_SECONDS: Final = 0.1  # well above what the other actors may take of a turn
-ANSWER_SYNCS: Final = 0.125  # the peers' answers are awaited for this part of a sync after its end
+PAUSE_SYNCS: Final = 0.125  # the pause after a slow sync, as a part of that sync
 VOTE_SYNCS: Final = 2  # a voter may have to finish another sync before it stores its vote
 
 
@@ -39,8 +39,8 @@ class SlowDisk:
     def is_slow(self) -> bool:
         return self._sync_seconds > SLOW_SYNC_SECONDS
 
-    def _answers_due_at(self) -> float:
-        return self._synced_at + ANSWER_SYNCS * self._sync_seconds
+    def _pause_ends_at(self) -> float:
+        return self._synced_at + PAUSE_SYNCS * self._sync_seconds
 
     def puts_off(self, proposal: Propose) -> bool:
         """Returns True if the proposal is kept until take_due() returns it."""
@@ -49,11 +49,7 @@ class SlowDisk:
         return bool(self.proposals)
 
     def due_at(self) -> float:
-        if not self.proposals:
-            return inf
-        core = self._core
-        awaits_commit = core.role is Role.LEADER and core.commit_index < core.last_index
-        return self._answers_due_at() if awaits_commit else self._synced_at
+        return self._pause_ends_at() if self.proposals else inf
 
     def take_due(self, now: float) -> list[Propose]:
         """To be called at the end of a turn."""
@@ -67,7 +63,7 @@ class SlowDisk:
 
         The next check is never skipped, so a leader that is cut off still steps down.
         """
-        is_early = self.is_slow and now < self._answers_due_at()
+        is_early = self.is_slow and now < self._pause_ends_at()
         self._has_skipped_check = is_early and not self._has_skipped_check
         return self._has_skipped_check
 

@@ -11,6 +11,7 @@ from raft.core.ready import Role
 from tests.raft.replication.replication_node import Node, append
 
 SYNC_SECONDS = 2.4
+PAUSE_SECONDS = 0.31  # a little more than the pause after such a sync
 
 
 def slowed(node: Node) -> Node:
@@ -47,7 +48,7 @@ def acknowledge(node: Node) -> None:
 
 def test_the_proposals_of_both_rounds_of_a_turn_share_one_sync() -> None:
     node = slow_leader()
-    acknowledge(node)
+    node.world.seconds += PAUSE_SECONDS
     last_index = node.core.last_index
     receive(node, "a", proposal(2))
     receive(node, "a", proposal(3))
@@ -58,23 +59,26 @@ def test_the_proposals_of_both_rounds_of_a_turn_share_one_sync() -> None:
 def test_a_commit_is_handed_over_before_the_next_sync_begins() -> None:
     node = slow_leader()
     node.hear("a", proposal(2))
+    node.world.seconds += PAUSE_SECONDS
     acknowledge(node)
     steps = [each if isinstance(each, str) else type(each[1]) for each in node.disk.diary]
     assert [each for each in steps if each in (Committed, "sync")] == [Committed, "sync"]
 
 
-def test_proposals_wait_only_a_part_of_a_sync_for_silent_peers() -> None:
+def test_a_short_pause_for_other_work_follows_a_slow_sync() -> None:
     node = slow_leader()
+    acknowledge(node)
     node.hear("a", proposal(2))
+    assert "sync" not in node.diary()
     began_at = node.world.seconds
     while "sync" not in node.diary():
         node.world.wait()
-    assert node.world.seconds - began_at < 1.25 * SYNC_SECONDS
+    assert node.world.seconds - began_at < PAUSE_SECONDS + SYNC_SECONDS
 
 
 def test_a_quick_sync_ends_the_waiting_of_proposals() -> None:
     node = slow_leader()
-    acknowledge(node)
+    node.world.seconds += PAUSE_SECONDS
     del node.disk.sync
     node.hear("a", proposal(2))
     node.diary()
