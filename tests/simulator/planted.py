@@ -29,6 +29,7 @@ from raft.core.storages import Storages
 from raft.envelope import HEAD, MARK
 from raft.proposer.commands_in_flight import Abandonment
 from raft.proposer.forwarding_proposer import ForwardingProposer
+from raft.replication.slow_disk import SlowDisk
 from tests.simulator.campaign import usual_shape
 from tests.simulator.returns.planted import OF_RETURNS
 from tests.simulator.run import run_seed
@@ -168,6 +169,10 @@ def a_sent_command_ends_as_not_applied(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ForwardingProposer, "_abandon", lambda it, ticket, _: abandon(it, ticket, expired))
 
 
+def no_disk_counts_as_slow(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(SlowDisk, "is_slow", False)
+
+
 OF_LIBRARY: dict[Plant, str] = {
     a_repeated_command_is_applied_again: "applies command .* (twice|after its command)",
     a_snapshot_lacks_the_sessions: "has other sessions|applies something else|given up before its deadline",
@@ -177,6 +182,7 @@ OF_LIBRARY: dict[Plant, str] = {
 OF_SERVICE: dict[Plant, str] = {
     an_expired_call_takes_its_silence_with_it: "kind='hang'.*was served 0 of",
     a_member_that_stores_nothing_counts_as_healthy: "doctor does not name",
+    no_disk_counts_as_slow: "kind='slow disks'",
 }
 # With the words of the rule that is broken. A run that fails for another reason has found nothing.
 PLANTS: dict[Plant, str] = {

@@ -15,6 +15,8 @@ from tests.simulator.service.sickness import Sickness
 from tests.simulator.shapes import SERVICE
 
 HUNG_LEADER, WRONG_MTU = 18, 3  # seeds that draw these among three nodes
+SLOW_DISK, SLOW_DISKS = 4, 56  # seeds that slow the disk of an only node, and all disks of three
+PLANTS_SEEDS = HUNG_LEADER, WRONG_MTU, SLOW_DISKS
 
 
 @pytest.mark.full
@@ -24,7 +26,14 @@ def test_clients_are_served_beside_a_hung_leader():
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("plant", "seed"), [*zip(OF_SERVICE, [HUNG_LEADER, WRONG_MTU], strict=True)])
+@pytest.mark.parametrize("seed", [SLOW_DISK, SLOW_DISKS])
+def test_a_cluster_with_slow_disks_is_only_slow(seed):
+    [outcome] = passed([seed], 0.0, SERVICE)
+    assert outcome.counts["slow disks"] and not outcome.counts["terms in a slowness"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("plant", "seed"), [*zip(OF_SERVICE, PLANTS_SEEDS, strict=True)])
 def test_a_planted_fault_is_found(monkeypatch, plant, seed):
     plant(monkeypatch)
     assert re.search(OF_SERVICE[plant], first_failure([seed], 0.0, SERVICE))
