@@ -8,6 +8,7 @@ what the calls say.
 - While no leader is in reach, all known endpoints are tried, and probed again every few milliseconds.
 - A client connects to the leader only when a call needs it. Until then, a node that follows it answers reads.
 - A node that cannot be connected to is reached through another one: see `relayed_links.py`.
+- A connection that is given up for its silence may still answer: see `former.py`.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from kvstore import protocol
 from kvstore.client.arguments import wrong
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.connection import Connection
+from kvstore.client.engine.former import FormerConnections
 from kvstore.client.engine.link import Link, LinkState
 from kvstore.client.engine.relayed_links import RelayedLinks
 from kvstore.client.errors import ClusterMismatch, KeyRefused
@@ -108,6 +110,7 @@ class Links:
         self.counters: Counter[str] = Counter()
         self.extra_wait = timeouts.ExtraWait()
         self.relayed = RelayedLinks(self)
+        self.former = FormerConnections(self, wire)
         self._wire = wire
         self.rng = rng
         self._member_endpoints: dict[str, str] = {}  # client endpoints by node, as the nodes report them
@@ -316,6 +319,7 @@ class Links:
 
     def on_key_refused(self, link: Link, refusal: Refusal, now: float) -> None:
         """Leaves the node alone for a moment."""
+        self.former.close_of(link)
         link.barred_until = now + timeouts.KEY_REFUSED_SECONDS * self.rng.uniform(0.75, 1.25)
         # A client that was connected to the cluster has its key. So its nodes may only have been busy.
         link.key_refusal = refusal._replace(is_certain=refusal.is_certain or self.cluster_id is None)
@@ -327,10 +331,11 @@ class Links:
         assert not link.pending, f"{len(link.pending)} calls pending on {link.endpoint}"
         if link is self.leader():
             self.lost_term = self.leader_term
-        if link.connection.relay_link is None:
-            self._wire.close(link.connection.number)
-        else:
-            self.send(link, b"")
+        if link.connection.number not in self.former.by_connection:
+            if link.connection.relay_link is None:
+                self._wire.close(link.connection.number)
+            else:
+                self.send(link, b"")
         del self.by_connection[link.connection.number]
         link.connection.end()
         link.state = LinkState.CLOSED
@@ -344,8 +349,14 @@ class Links:
         request_id = self.take_request_ids(1)
         frame = protocol.encode_request(protocol.STATUS, request_id, timeouts.PROBE_TIMEOUT_MILLISECONDS, [])
         if self.send(link, frame):
-            link.connection.add_probe(request_id)
+            link.connection.add_probe(request_id, now)
             link.probed_at = now
+
+    def note_probe_answered(self, link: Link, request_id: int, now: float) -> None:
+        connection = link.connection
+        link.answered_probe_at = max(connection.open_probes[request_id], connection.connected_at or 0.0)
+        link.note_lag(self.extra_wait.waited_seconds(link.answered_probe_at, now), now)
+        connection.end_probes(0, request_id + 1)  # an older answer would be out of date
 
     def tell(self, link: Link, body: bytes) -> bool:
         """Sends a request of kind CLIENTS that gets no answer. Returns whether it has left."""
@@ -368,6 +379,7 @@ class Links:
     def on_status(self, link: Link, status: NodeStatus, now: float) -> bool:
         """Takes a node's answer to a probe. Returns False if it is of another cluster: then its link must be
         closed."""
+        self.former.close_of(link)
         link.connection.too_old = why_too_old(status)
         link.is_member = status.member not in ("waiting", "removed") and status.fenced is None
         if not link.is_member:
@@ -386,6 +398,7 @@ class Links:
             link.connection.greeting_seconds = min(
                 now - link.connection.connected_at, timeouts.MAX_DELAY_SECONDS
             )
+            link.connection.spare(link.lag_seconds(now), now)
             if self.relayed.is_confined:
                 self.search_now(now)  # it may carry the relayed link to the leader
         if link.state is not LinkState.READY:
@@ -682,11 +695,10 @@ class Links:
         is_worse = others_answer and link.connection.has_served and now >= link.busy_until
         greeting_seconds = 0.0 if link.connection.has_served else link.connection.greeting_seconds
         crowd_seconds = self.extra_wait.for_node(greeting_seconds, deadline, now)
-        if (
-            silent_seconds
-            > silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
-            + crowd_seconds
-        ):
+        limit_seconds = silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
+        if (lag_seconds := link.lag_seconds(now)) > timeouts.SILENT_SECONDS:
+            limit_seconds = max(limit_seconds, timeouts.DEAD_SECONDS + lag_seconds)
+        if silent_seconds > limit_seconds + crowd_seconds:
             return self._drop_for_silence(link, silence_factor, now)
         if (
             link.unserved_seconds(now)
@@ -714,10 +726,12 @@ class Links:
     def ask_around(self, now: float, wait_seconds: float) -> None:
         """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
 
-        Connects to one more, unless two can be asked: a third one would know no more.
+        Connects to one more, unless two can be asked: a third one would know no more. A node that lags is
+        probed less often, because the probes of a crowd would be much of its work.
         """
         if sum(1 for _ in self.ready()) < 2:
             self._open_next(now)
         for link in self.all:
-            if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
+            late_seconds = min(timeouts.CROWD_FACTOR * link.lag_seconds(now), timeouts.MAX_LATE_PROBE_SECONDS)
+            if now - link.probed_at >= max(wait_seconds, late_seconds) and self.may_probe(link, now):
                 self.probe(link, now)

@@ -25,6 +25,7 @@ from actors.libzmq_start_check import check_start
 from kvstore.client.engine.credentials import HANDSHAKE_FAILED, HUNG_UP, KeyRing, Refusal
 from kvstore.client.engine.hosts import NamedHosts
 from kvstore.client.engine.probe import Greeting
+from kvstore.client.engine.timeouts import HANDSHAKE_SECONDS
 
 if TYPE_CHECKING:
     from kvstore.key_files import ClientKeys
@@ -69,7 +70,7 @@ _OPTIONS: Final = {
     zmq.MAXMSGSIZE: MAX_REPLY_BYTES,
     # Milliseconds: twelve days. With -1 for "never", libzmq would drop the answers that came before the end.
     zmq.RECONNECT_IVL: 1 << 30,
-    zmq.HANDSHAKE_IVL: 10_000,  # longer than a node gives it: with thousands of new clients, each has to wait
+    zmq.HANDSHAKE_IVL: HANDSHAKE_SECONDS * 1000,
     # The kernel finds a half-open connection within 3 to 4 seconds, even while nothing is sent. The core and
     # the watches find out sooner if an answer or an event is missing. Heartbeats of ZMTP stay off: if a
     # connection breaks while its receive queue is full, libzmq 4.3.5 aborts the process at the next

@@ -45,11 +45,16 @@ BUSY_SECONDS: Final = 10.0
 # be silent for twice as long if it is used again within this time, up to the maximum factor.
 SILENCE_FACTOR_SECONDS: Final = 30.0
 MAX_SILENCE_FACTOR: Final = 8
+# A node's lag is how long it has lately taken to answer a probe. Deadlines grow with it, up to this lag.
+MAX_LAG_SECONDS: Final = 6.0
+MAX_LATE_PROBE_SECONDS: Final = 2.0  # between two probes of a node that lags; less than DEAD_SECONDS
 SHUN_SECONDS: Final = 3.0  # for how long the leader gets the reads after the near node was slow
 ASK_NEAR_SECONDS: Final = 1.0  # how often a near node that does not follow the leader is tried again
 RECLAIM_SECONDS: Final = 0.1  # how long a former leader may still take to answer
 REFRESH_SECONDS: Final = 5.0  # how often the leader is asked for the current members
 PROBE_TIMEOUT_MILLISECONDS: Final = 1000
+# Longer than a node gives a handshake: with thousands of new clients, each has to wait.
+HANDSHAKE_SECONDS: Final = 25
 
 # Relayed links.
 DIRECT_SECONDS: Final = 0.2  # how long connecting may take, before a relayed link is tried beside it
@@ -61,17 +66,30 @@ DIRECT_AGAIN_SECONDS: Final = 5.0  # and from then on this often
 CROWD_FACTOR: Final = 4  # for each second of delay, a node may be silent for this many seconds more
 MIN_DELAY_SECONDS: Final = 0.1  # shorter delays are ignored: any process is a little late
 MAX_DELAY_SECONDS: Final = 2.5  # the cap: a longer delay means that the machine was paused
+ASLEEP_SECONDS: Final = 1.0  # if no timer ran for this long, answers may have come and not been read
 HASTE_SECONDS: Final = 2.0  # this close to a call's deadline, there is no extra time: the node may hang
 
 
 class ExtraWait:
     """Owned by the links of a client."""
 
-    __slots__ = ("_held_up_seconds", "is_hasty")
+    __slots__ = ("_awake_at", "_awake_since", "_held_up_seconds", "is_hasty")
 
     def __init__(self) -> None:
         self._held_up_seconds = 0.0
         self.is_hasty = False  # the deadline of a call is near
+        self._awake_since = self._awake_at = float("-inf")
+
+    def note_awake(self, now: float) -> None:
+        """Notes that a timer of the client has run."""
+        if now - self._awake_at > ASLEEP_SECONDS:
+            self._awake_since = now
+        self._awake_at = now
+
+    def waited_seconds(self, sent_at: float, now: float) -> float:
+        """Returns how long an answer that is read now has certainly taken. A blocking client reads nothing
+        between its calls, and that time is not the node's fault."""
+        return now - max(sent_at, self._awake_since) if now - self._awake_at <= ASLEEP_SECONDS else 0.0
 
     def note_time(self, now: float, due_at: float, deadline: float | None) -> None:
         """Notes how late this process is: it does only now what was due at `due_at`.

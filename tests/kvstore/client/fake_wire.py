@@ -121,9 +121,9 @@ class Desk:
     # -- the nodes' side ---------------------------------------------------------------------------------
 
     def connection(self, name: str) -> int:
-        """The open connection to a node, or 0."""
-        wanted = endpoint_of(name)
-        return next((number for number, at in self.wire.endpoints.items() if at == wanted), 0)
+        """The connection to a node that the client uses, or 0. One that it has given up may be open, too."""
+        wanted, used = endpoint_of(name), self.core.links.by_connection
+        return next((each for each, at in self.wire.endpoints.items() if at == wanted and each in used), 0)
 
     def connect(self, name: str) -> None:
         self.core.on_connected(self.connection(name), self.now)

@@ -1,0 +1,100 @@
+"""Connections that were given up for their silence, and stay open while the client searches for a leader.
+
+May know: links, calls, and time as it is passed in.
+
+A client cannot tell a slow node from a dead connection. So it gives up a silent connection early, takes its
+calls back, and connects again. But a slow node answers on the old connection long before a new handshake
+ends. The link then returns to the old connection, and the late answers count.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import TYPE_CHECKING, NamedTuple
+
+from kvstore.client.engine import timeouts
+from kvstore.client.engine.connection import Connection
+from kvstore.client.engine.link import Link, LinkState
+
+if TYPE_CHECKING:
+    from kvstore.client.engine.links import Links, Wire
+    from kvstore.client.ops.call import Call
+
+
+class Former(NamedTuple):
+    """A connection, and what its link was like when it was given up."""
+
+    link: Link
+    connection: Connection
+    state: LinkState
+    calls: list[tuple[int, int, Call]]  # that were pending, each with its request id and its serial
+    given_up_at: float
+
+
+class FormerConnections:
+    """Owned by the links of one client. A link has at most one former connection, and none while READY."""
+
+    def __init__(self, links: Links, wire: Wire) -> None:
+        self._links = links
+        self._wire = wire
+        self.by_connection: dict[int, Former] = {}
+
+    def keep(self, link: Link, now: float) -> None:
+        """Lets the link's connection stay open when the link is closed next.
+
+        An earlier connection of this link stays instead while it is young, because it would answer first.
+        """
+        earlier = self._of(link)
+        if earlier is None or now - earlier.given_up_at > timeouts.HANDSHAKE_SECONDS:
+            self.close_of(link)
+            calls = [(number, call.serial, call) for number, call in link.pending.items() if not call.pinned]
+            former = Former(link, copy(link.connection), link.state, calls, now)
+            self.by_connection[link.connection.number] = former
+
+    def restore(self, number: int, now: float) -> list[Call]:
+        """Returns a link to this connection. Returns the calls that are pending there again: those that were
+        sent nowhere else meanwhile. The caller takes them out of their queues."""
+        link, connection, state, calls, _ = self.by_connection.pop(number)
+        self._links.close(link)
+        link.connection, link.state = connection, state
+        self._links.by_connection[number] = link
+        if connection.relay_link is not None:
+            connection.relay_link.connection.channels.add(number)
+        if state is LinkState.READY:
+            connection.spare(now - link.heard_at, now)
+        self._links.counters["connections_restored"] += 1
+        has_successor = self._links.believed_leader not in (None, link)
+        for request_id, serial, call in calls:
+            if (call.request_id, call.serial) != (request_id, serial):
+                continue
+            if call.done and call.on_late is not None:
+                connection.add_expired(call)
+            elif not (call.done or has_successor):
+                call.link, link.pending[request_id] = link, call
+        return list(link.pending.values())
+
+    def is_inside(self, channel: int, link: Link) -> bool:
+        """Tells whether a former connection is a channel inside the present connection of this link."""
+        former = self.by_connection.get(channel)
+        return former is not None and former.connection.outlet == link.connection.number != channel
+
+    def close(self, number: int) -> None:
+        former = self.by_connection.pop(number, None)
+        if former is None:
+            return
+        outlet = former.connection.outlet
+        if outlet == number:
+            self._wire.close(number)
+        elif outlet in self._links.by_connection or outlet in self.by_connection:
+            self._wire.send(outlet, former.connection.head)  # an empty frame ends a channel
+
+    def close_of(self, link: Link) -> None:
+        if (former := self._of(link)) is not None:
+            self.close(former.connection.number)
+
+    def close_all(self) -> None:
+        for number in list(self.by_connection):
+            self.close(number)
+
+    def _of(self, link: Link) -> Former | None:
+        return next((each for each in self.by_connection.values() if each.link is link), None)
