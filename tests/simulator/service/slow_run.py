@@ -31,10 +31,11 @@ class SlowSimulation(Simulation):
 
     def _assemble(self, rng: Random) -> None:
         self._rng = rng
-        self.swarm = replace(self.swarm, size=self._draw_size(), segment_bytes=SEGMENT_BYTES)
+        # `slow_sync` tells the oracles that leases may end late. Only the brake makes a sync slow.
+        self.swarm = replace(self.swarm, size=self._draw_size(), segment_bytes=SEGMENT_BYTES, slow_sync=1.0)
         oracles = Oracles(self.trace)
         self.cluster = Cluster(self.schedule, Random(rng.getrandbits(64)), self.swarm, self.trace, oracles)
-        oracles.cluster = self.cluster
+        oracles.cluster, self.cluster.slow_sync = self.cluster, 0.0
         self._brake = Brake(self.cluster)
         self._fed: Fed = []
         self._programs: list[Patient] = []
