@@ -643,6 +643,11 @@ class Links:
             elif self.may_probe(first, now):
                 self.probe(first, now)
 
+    def lag_seconds(self, now: float) -> float:
+        """Returns the lag of the slowest node, or 0 if none is slow."""
+        seconds = max(link.lag_seconds(now) for link in self.all)
+        return seconds if seconds > timeouts.SLOW_PROBE_SECONDS else 0.0
+
     def search_seconds(self, now: float) -> float:
         return now - self._search_began_at if self.search_at is not None else 0.0
 
