@@ -5,6 +5,7 @@ leader. So the proxy makes a linearizable read twice a second, which only a majo
 of that read also shows the watches that stand still at a node which lags. On standby, it reads less often.
 
 Time is counted in beats, and not read from a clock. So a proxy that was held up does not blame its cluster.
+While the majority answers slowly, all limits grow with the time that its last answer took.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ LOST_BEATS: Final = 6  # without an answer of the majority; longer than an elect
 ELECTIONS: Final = 4  # the same in election timeouts, if that is longer
 MOVE_BEATS: Final = 4  # a lagging watch without progress for this many beats moves to another node
 STALLED_BEATS: Final = 10  # after this many, its stream ends if the client requires a leader
+SLOW_SECONDS: Final = 1.0  # a majority that answers sooner extends no limit
 # A restore raises the revision to the time, which runs at least ten times as fast. Few clusters do.
 SUSPECT_REVISIONS_PER_SECOND: Final = 10_000
 SUSPECT_SILENCE_SECONDS: Final = 5.0  # a fixed raise is no leap after a long outage
@@ -51,6 +53,7 @@ class Contact:
     def __init__(self, client: assent.AsyncClient, standby: Standby) -> None:
         self.answered = asyncio.Event()  # set whenever the majority has answered the periodic read
         self.is_lost = False
+        self.lag_seconds = 0.0  # how long the last periodic read took; 0 if it was quick, or has failed
         self.election_seconds = 0.0  # the election timeout of the nodes, once it is known
         # The revision after a restore, or 0. A second restore of one file may keep the id of the cluster,
         # while its term and its users go back.
@@ -82,8 +85,17 @@ class Contact:
             self.is_lost = False
             log.info("event=leader_reached")
 
+    def slow_seconds(self) -> float | None:
+        """Returns how long one request may take while the cluster is slow. None: the usual limits hold."""
+        if not self.lag_seconds:
+            return None
+        return max(LEADER_SECONDS, self._client.lowlevel.timeout_seconds) + 2 * self.lag_seconds
+
     def check(self, caller: Caller) -> None:
-        """Raises Refusal if the caller requires a leader, and none is in reach."""
+        """Gives the caller of a slow cluster more time. Raises Refusal if the caller requires a leader, and
+        none is in reach."""
+        if self.lag_seconds:
+            caller.slow_seconds = self.slow_seconds()
         if self.is_lost and caller.requires_leader:
             raise Refusal(*NO_LEADER)
 
@@ -121,7 +133,7 @@ class Contact:
         while True:
             asked_at = monotonic()
             try:
-                revision = (await self._client.lowlevel.ask(revision_call(), LEADER_SECONDS)).revision
+                revision = await self._timed_revision()
                 self.confirm()
                 self.answered.set()
                 if await self._has_new_origin(revision, known, monotonic() - known_at):
@@ -132,6 +144,17 @@ class Contact:
             except assent.AssentError:
                 pass  # the beats count how long that lasts
             await self._standby.sleep(BEAT_SECONDS)
+
+    async def _timed_revision(self) -> int:
+        asked_at, seconds = monotonic(), self.slow_seconds() or LEADER_SECONDS
+        try:
+            revision: int = (await self._client.lowlevel.ask(revision_call(), seconds)).revision
+        except assent.AssentError:
+            self.lag_seconds = 0.0
+            raise
+        took_seconds = monotonic() - asked_at
+        self.lag_seconds = min(took_seconds, LEADER_SECONDS) if took_seconds > SLOW_SECONDS else 0.0
+        return revision
 
     async def _has_new_origin(self, revision: int, known: int, seconds: float) -> bool:
         """Tells a restore from a burst of writes or an outage, in the `seconds` since the `known` one."""
@@ -153,7 +176,8 @@ class Contact:
         if revision > self._revision:  # a busy proxy may have that from other calls, long before its own read
             self._revision = revision
             self.confirm()
-        if self._silent_beats <= max(LOST_BEATS, ELECTIONS * self.election_seconds / BEAT_SECONDS):
+        usual_beats = max(LOST_BEATS, ELECTIONS * self.election_seconds / BEAT_SECONDS)
+        if self._silent_beats <= usual_beats + self.lag_seconds / BEAT_SECONDS:
             return
         if not self.is_lost:
             self.is_lost = True
@@ -186,7 +210,8 @@ class Contact:
             if beats % MOVE_BEATS == 0 and watch.phase is Phase.STREAMING:
                 watches.leave_node(watch, monotonic())
                 self._client.lowlevel.pump_soon()
-            if beats >= STALLED_BEATS and watch in self._guard_of:
+            # A new watch needs up to three answers.
+            if beats >= STALLED_BEATS + 3 * self.lag_seconds / BEAT_SECONDS and watch in self._guard_of:
                 self._end(self._guard_of[watch])
 
     def _end(self, guard: asyncio.Timeout) -> None:

@@ -31,7 +31,9 @@ _Batch = list[tuple[int, Renewed]]
 class Renewals:
     """Owned by the proxy. Its streams bound how many renewals are open."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout_seconds: Callable[[], float | None] = lambda: None) -> None:
+        """`timeout_seconds` gives the timeout of the next request, or None for that of the client."""
+        self._timeout_seconds = timeout_seconds
         self._by_user: dict[int, _OfUser] = {}  # those with a request at the cluster
         self._answered_at: OrderedDict[str, float] = OrderedDict()  # by connection, the oldest first
 
@@ -48,12 +50,16 @@ class Renewals:
     def renew(self, lease: int, user: int, client: AsyncClient, *, is_awaited: bool = False) -> Renewed:
         """`client` acts for the user."""
         if (own := self._by_user.get(user)) is None:
-            own = self._by_user[user] = _OfUser(client, partial(self._by_user.pop, user))
+            on_idle = partial(self._by_user.pop, user)
+            own = self._by_user[user] = _OfUser(client, self._timeout_seconds, on_idle)
         return own.renew(lease, is_awaited)
 
 
 class _OfUser:
-    def __init__(self, client: AsyncClient, on_idle: Callable[[], object]) -> None:
+    def __init__(
+        self, client: AsyncClient, timeout_seconds: Callable[[], float | None], on_idle: Callable[[], object]
+    ) -> None:
+        self._timeout_seconds = timeout_seconds
         self._client = client
         self._on_idle = on_idle
         self._loop = asyncio.get_running_loop()
@@ -87,7 +93,9 @@ class _OfUser:
         call = keep_alive_call if is_awaited else background_renewal_call
         if batch := [each for each in batch if not each[1].done()]:  # the others' streams have ended
             try:
-                asked = self._client.lowlevel.ask(call([lease for lease, _ in batch]), None)
+                asked = self._client.lowlevel.ask(
+                    call([lease for lease, _ in batch]), self._timeout_seconds()
+                )
             except AssentError as error:
                 (asked := self._loop.create_future()).set_exception(error)
             self._asked += 1
