@@ -20,7 +20,7 @@ from kvstore.http.recent_events import Timeline, present_happenings
 
 PERIOD_SECONDS: Final = 5.0  # between polls while nobody views the page
 FRESH_SECONDS: Final = 0.9  # a viewer sees answers that are not much older than this
-ANSWER_SECONDS: Final = 1.0  # how long a node may take to answer
+ANSWER_SECONDS: Final = 1.0  # how long a node may take to answer, unless nodes have lately been slow
 LISTEN_SECONDS: Final = 2.0  # from an answer of the first endpoint to the next question
 ASK_AGAIN_SECONDS: Final = 0.25
 ANSWER_TIMEOUT_SECONDS: Final = 10.0
@@ -95,7 +95,8 @@ class Observer:
         if age_seconds >= FRESH_SECONDS:
             looking = self._look()
             if age_seconds >= 2 * FRESH_SECONDS:
-                await asyncio.wait([looking])
+                is_slow = self._client.lowlevel.links.lag_seconds(time.monotonic())
+                await asyncio.wait([looking], timeout=ANSWER_SECONDS if is_slow else None)
 
     def silent_seconds(self) -> float:
         """Returns how long the node at the first endpoint has owed an answer; 0: it owes none."""
@@ -157,12 +158,13 @@ class Observer:
 
     async def _ask(self, endpoint: str, expected: str) -> None:
         began_at = self._now()
-        asked = asyncio.ensure_future(self._client.metrics(endpoint, timeout_seconds=ANSWER_SECONDS))
+        seconds = ANSWER_SECONDS + 2 * self._client.lowlevel.links.lag_seconds(time.monotonic())
+        asked = asyncio.ensure_future(self._client.metrics(endpoint, timeout_seconds=seconds))
         # If the server stops before this is awaited, asyncio would log its failure as an error.
         asked.add_done_callback(lambda done: done.cancelled() or done.exception())
         status = None
         try:
-            status = await self._client.status(endpoint, timeout_seconds=ANSWER_SECONDS)
+            status = await self._client.status(endpoint, timeout_seconds=seconds)
         except AssentError as error:
             self._stranger = error if isinstance(error, ClusterMismatch) else self._stranger
         answered_at, answer_seconds = self._unix_time(), self._now() - began_at

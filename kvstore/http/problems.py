@@ -99,7 +99,8 @@ def _successor(silent: str, nodes: Sequence[SeenNode], now: float) -> str:
 
 
 def is_heard(node: SeenNode, now: float) -> bool:
-    return node.status is not None and now - node.answered_at <= SILENT_SECONDS
+    """A node that answers slowly is also asked less often."""
+    return node.status is not None and now - node.answered_at <= SILENT_SECONDS + (node.answer_seconds or 0.0)
 
 
 def leader_of(nodes: Sequence[SeenNode], now: float) -> NodeStatus | None:
