@@ -118,6 +118,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         self._fresh_at = float("-inf")  # at this time, the copy had all changes
         self._warned_of: float | None = None  # the last `_fresh_at` that the log has called stale
         self._asked: tuple[float, int] | None = None  # (time of a check, the cluster's revision then)
+        # The same for the last check that was answered after its deadline, with the greeting at that time.
+        self._late: tuple[object, float, int] = object(), 0.0, 0
         self._watch: Any = None
         self._end: AssentError | None = None  # why the cache no longer follows changes
         self._void: AssentError | None = None  # why the copy must not be read
@@ -585,7 +587,8 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
             watch._leave_node()
         asked_at = monotonic()
         try:
-            self._asked = asked_at, (yield from self._ask_revision(ANSWER_SECONDS))
+            late = partial(self._on_late_revision, self._greeting, asked_at)
+            self._asked = asked_at, (yield from self._ask_revision(ANSWER_SECONDS, late))
             self._note_freshness()
             yield from self._renew_anchor()
         except _VOIDING:
@@ -593,13 +596,24 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
         except AssentError:
             pass  # age_seconds() shows the failure
 
+    def _on_late_revision(self, greeting: object, asked_at: float, answer: Any) -> None:
+        """Called by whichever thread reads the answer, so the follower takes it from here."""
+        self._late = greeting, asked_at, answer.revision
+
     def _note_freshness(self) -> None:
+        greeting, asked_at, revision = self._late
+        if greeting is self._greeting and self._revision >= revision and self._is_proven():
+            self._fresh_at = max(self._fresh_at, asked_at)
         if self._asked is not None and self._revision >= self._asked[1] and self._is_proven():
             self._fresh_at, self._asked = self._asked[0], None
 
-    def _ask_revision(self, timeout_seconds: Seconds | None) -> Steps[int]:
-        one = Operation.prefix(self._prefix, limit=1, keys_only=True)
-        revision: int = (yield Ask(transaction_call(Tree((), (one,))), timeout_seconds)).revision
+    def _ask_revision(
+        self, timeout_seconds: Seconds | None, on_late: Callable[[Any], None] | None = None
+    ) -> Steps[int]:
+        call = transaction_call(Tree((), (Operation.prefix(self._prefix, limit=1, keys_only=True),)))
+        if on_late is not None:
+            call.on_late, call.late_seconds = on_late, CHECK_SECONDS
+        revision: int = (yield Ask(call, timeout_seconds)).revision
         return revision
 
 
