@@ -259,11 +259,13 @@ def _find(
     """Returns the first node that opens a snapshot. All nodes are asked in turn, until the time is over."""
     give_up_at = now() + timeout_seconds
     reason: AssentError | None = None
+    attempt_seconds = ATTEMPT_SECONDS
     while True:
+        are_all_late, was_any_late = True, False
         for endpoint in endpoints:
             left_seconds = give_up_at - now()
             if len(endpoints) > 1:
-                left_seconds = min(left_seconds, ATTEMPT_SECONDS)
+                left_seconds = min(left_seconds, attempt_seconds)
             try:
                 answer = yield from _ask(endpoint, request, max(left_seconds, 0.001))
                 return endpoint, answer
@@ -274,6 +276,8 @@ def _find(
                 )
                 if not is_passing:
                     raise
+                are_all_late &= isinstance(error, Unreachable | DeadlineExceeded)
+                was_any_late |= isinstance(error, DeadlineExceeded)
                 # The error of a node that answered says more than that of one out of reach.
                 is_cut_short = isinstance(reason, SnapshotGone) and isinstance(error, DeadlineExceeded)
                 if reason is None or not (isinstance(error, Unreachable) or is_cut_short):
@@ -281,6 +285,8 @@ def _find(
             if now() >= give_up_at:
                 assert reason is not None, "nobody was asked"
                 raise reason
+        if are_all_late and was_any_late:  # no node has answered in time, so all may be slow
+            attempt_seconds *= 2
         yield Sleep(PAUSE_SECONDS)
 
 
