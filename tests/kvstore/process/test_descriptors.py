@@ -7,7 +7,6 @@ import resource
 
 import pytest
 
-from actors import TransportLimits
 from kvstore.node.node import KEPT_DESCRIPTORS, LIMITS, NODE_DESCRIPTORS, within_open_files
 
 NO_HARD_LIMIT = resource.RLIM_INFINITY
