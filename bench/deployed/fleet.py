@@ -13,12 +13,22 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from statistics import median
 
 from bench.deployed import run
 from bench.deployed.clusters import USERS, Cluster
 from bench.deployed.results import LAST_FLEET, Measured, Part
-from bench.deployed.rows import CHANGES_A_SECOND, FLEETS, PHASE_SECONDS, Row, Trial, beside_other, fleet_rows
+from bench.deployed.rows import (
+    CHANGES_A_SECOND,
+    FLEETS,
+    PHASE_SECONDS,
+    Protocol,
+    Row,
+    Trial,
+    beside_other,
+    fleet_rows,
+)
 from bench.deployed.trials import Figures, Program, Runner
 from bench.harness import raise_descriptor_limit, say
 
@@ -26,6 +36,7 @@ _DEADLINE_SECONDS = 90  # of a phase; less than a load program may be silent
 _SINGLE_CHANGES = 5
 _APART_SECONDS = 0.5  # so that a single change finds the servers at rest
 _MAX_BEHIND = 2  # the stream of changes may take this many times as long as it lasts
+_ABANDONED = "attempts abandoned"  # shown, but no failure: the program held nothing yet, and tries again
 _MAX_GROWTH = 1.25  # of what a program costs at rest, from the smallest fleet on; runs differ by that much
 
 
@@ -92,19 +103,25 @@ def harm_between(before: dict[str, int], now: dict[str, int], size: int) -> dict
             "not joined": size - now["joined"],
             "events missed": grown["changes"] * size - grown["events"],
             "changes failed": grown["failed"],
-            "keys deleted": grown["deleted"],
+            "leases lost": grown["lost"],
+            _ABANDONED: grown["abandoned"],
             "elections": grown["term"],
         }
     )
     return dict(+harm)
 
 
-def _trial(site: run.Site, trial: Trial, seconds: int) -> Iterator[Figures]:
+def _trial(site: run.Site, trial: Trial, seconds: int, phases: int) -> Iterator[Figures]:
     with (
         run.started(site, trial.side) as cluster,
         Runner(cluster, site.go_load, seconds).program(trial, trial.load, USERS[0]) as program,
     ):
-        yield from Fleet(cluster, program, trial.load.callers).phases(seconds)
+        yield from islice(Fleet(cluster, program, trial.load.callers).phases(seconds), phases)
+
+
+def _phases(protocol: Protocol, size: int, chosen: argparse.Namespace) -> list[Row]:
+    rows = fleet_rows(protocol, size, chosen.seconds)
+    return rows[:1] if chosen.start_only else rows
 
 
 def _measure(site: run.Site, rows: Sequence[Row], chosen: argparse.Namespace) -> list[Measured]:
@@ -114,8 +131,8 @@ def _measure(site: run.Site, rows: Sequence[Row], chosen: argparse.Namespace) ->
         say(f"round {number}/{chosen.rounds}")
         for trial in trials:
             names = [row.name for row in rows if trial in (row.ours, row.base)]
-            phases = len(fleet_rows(trial.protocol, 1, chosen.seconds))
-            for index, figures in enumerate(_trial(site, trial, chosen.seconds)):
+            phases = len(_phases(trial.protocol, 1, chosen))
+            for index, figures in enumerate(_trial(site, trial, chosen.seconds, phases)):
                 for name in names[index::phases]:  # two fleets of one size have the same base
                     results.setdefault((name, trial), []).append(figures)
                 shown = f"{figures.seconds:6.2f} s, {figures.cpu_us / 1e6:6.2f} processor s"
@@ -133,8 +150,8 @@ def complaints(rows: Sequence[Measured], seconds: int) -> Iterator[str]:
     """Yields the harm on Assent's side, and the missed goals that are no ratio to etcd."""
     at_rest: dict[str, list[tuple[int, float]]] = {}
     for row in rows:
-        if harm := row.harm("ours"):
-            yield f"{row.name}: {harm}"
+        if any(name != _ABANDONED for each in row.ours for name in each.harm):
+            yield f"{row.name}: {row.harm('ours')}"
         took, size = median(each.seconds for each in row.ours), row.ours[0].programs
         if row.name.endswith("a second") and took > _MAX_BEHIND * seconds:
             yield f"{row.name}: {took:.1f} s miss the goal of {_MAX_BEHIND * seconds} s"
@@ -154,6 +171,7 @@ def _arguments(arguments: Sequence[str]) -> argparse.Namespace:
     add("--clients", type=int, nargs="+", default=[], metavar="N", help=f"fleets of etcd's clients; {sizes}")
     add("--own", type=int, nargs="+", default=[], metavar="N", help="fleets of Assent's own clients")
     add("--alone", action="store_true", help="measure no etcd, which thousands of clients may overload")
+    add("--start-only", action="store_true", help="end each round when the fleet has started and settled")
     add("--seconds", type=int, default=PHASE_SECONDS, help="to settle, at rest, and of changes (default 10)")
     chosen = run.checked(parser, arguments)
     if min(chosen.clients + chosen.own, default=1) < 1 or not 1 <= chosen.seconds <= _DEADLINE_SECONDS // 2:
@@ -166,8 +184,8 @@ def _arguments(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def _run(chosen: argparse.Namespace) -> dict[str, Part]:
-    rows = [row for size in sorted({*chosen.clients}) for row in fleet_rows("etcd", size, chosen.seconds)]
-    rows += [row for size in sorted({*chosen.own}) for row in fleet_rows("own", size, chosen.seconds)]
+    rows = [row for size in sorted({*chosen.clients}) for row in _phases("etcd", size, chosen)]
+    rows += [row for size in sorted({*chosen.own}) for row in _phases("own", size, chosen)]
     if chosen.alone or chosen.beside:  # alone, the site has no other Assent
         rows = [replace(beside_other(row), part="sizes" if chosen.alone else row.part) for row in rows]
     raise_descriptor_limit()

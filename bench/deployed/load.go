@@ -276,12 +276,21 @@ type order struct {
 // fleet has a program for each caller. The load's one client changes their settings, and watches their keys.
 type fleet struct {
 	*load
-	joined, changes, failed, deleted, term int64
-	audited                                int64 // the revision up to which deleted is complete
+	joined, changes, failed, abandoned, lost, term int64
+	audited                                        int64    // the revision up to which deletions are counted
+	held                                           sync.Map // the leases that programs got, until they are lost
 }
 
-// enrol tries until the program's key stands under a lease. The channel closes when that lease is lost.
-func (f *fleet) enrol(client *clientv3.Client, number int) <-chan *clientv3.LeaseKeepAliveResponse {
+// lose counts a lease once, whether its program or the cluster ends it first. No program ever held the lease of
+// an abandoned attempt, although its put may have been applied.
+func (f *fleet) lose(lease clientv3.LeaseID) {
+	if _, wasHeld := f.held.LoadAndDelete(lease); wasHeld {
+		atomic.AddInt64(&f.lost, 1)
+	}
+}
+
+// enrol tries until the program's key stands under a lease.
+func (f *fleet) enrol(client *clientv3.Client, number int) clientv3.LeaseID {
 	for ; ; time.Sleep(time.Second) {
 		attempt, cancel := context.WithTimeout(ctx, attemptTime)
 		lease, err := client.Grant(attempt, fleetTTLSeconds)
@@ -290,10 +299,10 @@ func (f *fleet) enrol(client *clientv3.Client, number int) <-chan *clientv3.Leas
 		}
 		cancel()
 		if err == nil {
-			renewed, err := client.KeepAlive(ctx, lease.ID)
-			check(err)
-			return renewed
+			f.held.Store(lease.ID, true)
+			return lease.ID
 		}
+		atomic.AddInt64(&f.abandoned, 1)
 	}
 }
 
@@ -321,11 +330,16 @@ func (f *fleet) follow(client *clientv3.Client) {
 func (f *fleet) live(number int) {
 	client, err := clientv3.New(f.config)
 	check(err)
-	renewed := f.enrol(client, number)
-	go f.follow(client)
-	for ; ; renewed = f.enrol(client, number) {
+	for isFirst := true; ; isFirst = false {
+		lease := f.enrol(client, number)
+		renewed, err := client.KeepAlive(ctx, lease)
+		check(err)
+		if isFirst {
+			go f.follow(client)
+		}
 		for range renewed {
 		}
+		f.lose(lease)
 	}
 }
 
@@ -336,8 +350,8 @@ func (f *fleet) countDeleted(answers clientv3.WatchChan) {
 		for _, event := range answer.Events {
 			if string(event.Kv.Key) == f.marker() {
 				atomic.StoreInt64(&f.audited, event.Kv.ModRevision)
-			} else {
-				atomic.AddInt64(&f.deleted, 1)
+			} else if event.PrevKv != nil {
+				f.lose(clientv3.LeaseID(event.PrevKv.Lease))
 			}
 		}
 	}
@@ -394,7 +408,8 @@ func (f *fleet) carryOut(o order) bool {
 
 func (f *fleet) obey() {
 	go f.countDeleted(f.client(0).Watch(
-		ctx, f.Prefix+"default/", clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithRev(1)))
+		ctx, f.Prefix+"default/",
+		clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithPrevKV(), clientv3.WithRev(1)))
 	fmt.Println("{}")
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		var next order
@@ -403,7 +418,7 @@ func (f *fleet) obey() {
 		check(json.NewEncoder(os.Stdout).Encode(map[string]interface{}{
 			"late": isLate, "changes": f.changes, "failed": f.failed, "term": f.term,
 			"joined": atomic.LoadInt64(&f.joined), "events": atomic.LoadInt64(&f.events),
-			"deleted": atomic.LoadInt64(&f.deleted)}))
+			"lost": atomic.LoadInt64(&f.lost), "abandoned": atomic.LoadInt64(&f.abandoned)}))
 	}
 }
 

@@ -16,7 +16,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
-from kvstore.client import AssentError, AsyncClient, Compare, Operation
+from kvstore.client import AssentError, AsyncClient, AsyncLease, Compare, Operation
 
 PATIENCE_SECONDS = 90.0
 FLEET_TTL_SECONDS = 10
@@ -133,9 +133,16 @@ class Fleet:
         self.load, self.size, self.client = load, load.job.callers, load.clients[0]
         self.settings, self.members = (f"{load.job.prefix}{name}/" for name in ("settings", "default"))
         self.marker = f"{self.members}marker"
-        names = "joined", "changes", "events", "failed", "deleted", "term", "audited"
+        names = "joined", "changes", "events", "failed", "lost", "abandoned", "term", "audited"
         self.counts = dict.fromkeys(names, 0)
         self.tasks: list[asyncio.Task[None]] = []
+        self.held: set[int] = set()  # the leases that programs got, until they are lost
+
+    def lose(self, lease: int) -> None:
+        """Counts a lease once, whether its program or the cluster ends it first."""
+        if lease in self.held:
+            self.held.remove(lease)
+            self.counts["lost"] += 1
 
     def start(self, work: Coroutine[None, None, None]) -> None:
         self.tasks.append(asyncio.create_task(work))
@@ -143,15 +150,21 @@ class Fleet:
     async def live(self, number: int) -> None:
         client = self.load.connect(number, ATTEMPT_SECONDS)
 
-        async def enrol() -> asyncio.Event:
-            lease = await client.lease(FLEET_TTL_SECONDS)
-            await client.put(f"{self.members}{number}", "here", lease=lease)
-            return lease.lost
+        async def enrol() -> AsyncLease:
+            try:
+                lease = await client.lease(FLEET_TTL_SECONDS)
+                await client.put(f"{self.members}{number}", "here", lease=lease)
+            except AssentError:
+                self.counts["abandoned"] += 1
+                raise
+            self.held.add(lease.id)
+            return lease
 
-        lost = await insist(enrol)
+        lease = await insist(enrol)
         self.start(self.follow(client))
-        while await lost.wait():
-            lost = await insist(enrol)
+        while await lease.lost.wait():
+            self.lose(lease.id)
+            lease = await insist(enrol)
 
     async def follow(self, client: AsyncClient) -> None:
         watch, seen = await insist(lambda: client.watch(self.settings, prefix=True)), 0
@@ -162,12 +175,19 @@ class Fleet:
                 seen = max(seen, event.mod_revision)
 
     async def count_deleted(self) -> None:
-        async for batch in await self.client.watch(self.members, prefix=True, puts=False, start_revision=1):
+        watch = await self.client.watch(
+            self.members,
+            prefix=True,
+            puts=False,
+            start_revision=1,
+            previous=True,
+        )
+        async for batch in watch:
             for event in batch.events:
                 if event.key == self.marker.encode():
                     self.counts["audited"] = event.mod_revision
-                else:
-                    self.counts["deleted"] += 1
+                elif event.previous is not None:
+                    self.lose(event.previous.lease)
 
     async def reach(self, count: str, wanted: int) -> None:
         while self.counts[count] < wanted:

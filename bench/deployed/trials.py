@@ -48,7 +48,7 @@ class Figures:
 
     programs: int = 0  # in the fleet
     seconds: float = 0.0  # that its phase took
-    harm: dict[str, int] = field(default_factory=dict)  # such as {"keys deleted": 2}
+    harm: dict[str, int] = field(default_factory=dict)  # such as {"leases lost": 2}
 
     @property
     def is_disturbed(self) -> bool:

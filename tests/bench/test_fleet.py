@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
-from bench.deployed import fleet, publish
+from bench.deployed import fleet, own_load, publish
 from bench.deployed.programs import ROOT
 from bench.deployed.results import Measured, Part, read_parts
 from bench.deployed.rows import FLEET_ROWS, fleet_rows
 from bench.deployed.trials import Figures
 
-SOUND = {"joined": 10, "changes": 2, "events": 20, "failed": 0, "deleted": 0, "term": 2}
+SOUND = {"joined": 10, "changes": 2, "events": 20, "failed": 0, "lost": 0, "abandoned": 0, "term": 2}
 
 
 def measured(rows, rounds=3, cpu_us=2e6):
@@ -31,12 +33,13 @@ def measured(rows, rounds=3, cpu_us=2e6):
 
 def test_harm_is_what_has_gone_wrong_since_the_phase_before():
     assert fleet.harm_between(SOUND, SOUND | {"changes": 3, "events": 30}, 10) == {}
-    harmed = {"joined": 9, "changes": 3, "events": 28, "failed": 3, "deleted": 4, "term": 7}
+    harmed = {"joined": 9, "changes": 3, "events": 28, "failed": 3, "lost": 4, "abandoned": 6, "term": 7}
     assert fleet.harm_between(SOUND, harmed, 10) == {
         "not joined": 1,
         "events missed": 2,
         "changes failed": 3,
-        "keys deleted": 4,
+        "leases lost": 4,
+        "attempts abandoned": 6,
         "elections": 5,
     }
 
@@ -44,9 +47,26 @@ def test_harm_is_what_has_gone_wrong_since_the_phase_before():
 def test_harm_in_one_round_fails_the_run_unless_it_is_etcds():
     rows = measured(FLEET_ROWS)
     rows[0].base[0].harm = {"elections": 1}
+    rows[0].ours[0].harm = {"attempts abandoned": 3}
     assert list(fleet.complaints(rows, 10)) == []
-    rows[0].ours[2].harm = {"keys deleted": 2}
-    assert list(fleet.complaints(rows, 10)) == [f"{rows[0].name}: keys deleted: 2"]
+    rows[0].ours[2].harm = {"leases lost": 2}
+    assert list(fleet.complaints(rows, 10)) == [f"{rows[0].name}: attempts abandoned: 3, leases lost: 2"]
+
+
+def test_a_deleted_key_is_a_lost_lease_only_if_a_program_held_that_lease():
+    async def watch(*arguments, **options):
+        async def batches():
+            states = [SimpleNamespace(lease=lease) for lease in (7, 8, 9)]
+            yield SimpleNamespace(events=[SimpleNamespace(key=b"k", previous=state) for state in states])
+
+        return batches()
+
+    job = SimpleNamespace(callers=3, prefix="/")
+    programs = own_load.Fleet(SimpleNamespace(job=job, clients=[SimpleNamespace(watch=watch)]))
+    programs.held = {7, 8}  # 9 is the lease of an abandoned attempt
+    programs.lose(7)  # its program has noticed the loss first
+    asyncio.run(programs.count_deleted())
+    assert programs.counts["lost"] == 2
 
 
 def test_a_large_fleet_must_keep_up_and_cost_no_more_for_each_program():
@@ -71,11 +91,12 @@ def test_three_whole_rounds_are_published():
 
 
 @pytest.mark.full
-def test_a_small_fleet_goes_through_all_phases(tmp_path):
+@pytest.mark.parametrize(("options", "phases"), [([], 4), (["--start-only"], 1)], ids=["all", "start"])
+def test_a_small_fleet_goes_through_its_phases(tmp_path, options, phases):
     output = tmp_path / "fleet.json"
     words = ["--alone", "--own", "3", "--seconds", "1", "--rounds", "1", "--output", str(output)]
     ended = subprocess.run(
-        [sys.executable, "-m", "bench.deployed.fleet", *words],
+        [sys.executable, "-m", "bench.deployed.fleet", *words, *options],
         cwd=ROOT,
         env=os.environ | {"PATH": str(tmp_path)},
         capture_output=True,
@@ -84,6 +105,6 @@ def test_a_small_fleet_goes_through_all_phases(tmp_path):
     )
     assert output.exists(), ended.stderr
     rows = read_parts(output)["sizes"].rows
-    assert [row.name for row in rows] == [row.name for row in fleet_rows("own", 3, 1)]
+    assert [row.name for row in rows] == [row.name for row in fleet_rows("own", 3, 1)[:phases]]
     for [phase] in (row.ours for row in rows):
         assert phase.cpu_us > 0 and set(phase.harm) <= {"elections"}  # a busy machine may cause one
