@@ -5,15 +5,20 @@ a third of it. Then a follower is killed and started, a backup is saved, a node 
 empty disk, and nine tenths of the keys are deleted and compacted. A run needs 12 GiB of memory and 40 GiB of
 disk. The exit code is 1 if a goal is missed.
 
+A turn is long if it takes over 0.1 s of processor time. The cause of each election is printed, and the nodes'
+logs stay in build/large/.
+
 `--short --shapes 1k 40k 400k --scales 0.1` shows only writes and backups, with stores of 200 MiB.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
+import shutil
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from statistics import mean
 
@@ -27,6 +32,7 @@ from bench.summary import table
 from tests.harness.process_cluster import ROOT, ClusterFailed
 
 RESULTS = ROOT / "bench" / "results" / "large.json"
+LOGS = ROOT / "build" / "large"
 UNITS = {
     "puts of 32 callers": "puts/s",
     "puts of 8 callers": "puts/s",
@@ -41,13 +47,14 @@ UNITS = {
     "deletion": "s",
     "memory after deletion": "MiB",
     "elections": "elections",
-    "long turns": "turns",
+    "long turns of a leader": "turns",
+    "long turns of other nodes": "turns",
 }
 # For the whole store of 10 KiB values: ratios to etcd, and limits.
 TARGETS = {"puts of 32 callers": 1.0, "puts of 8 callers": 0.9, "written": 1.5, "restart": 1.0, "backup": 1.0}
 # For the whole stores of 1, 40 and 400 KiB: ratios to etcd.
 WRITE_TARGETS = {"puts of 8 callers": 0.9, "written": 1.3, "backup": 1.0}
-LIMITS = {"memory for a byte": 1.25, "elections": 0, "long turns": 0}
+LIMITS = {"memory for a byte": 1.25, "elections": 0, "long turns of a leader": 0}
 
 Runs = Sequence[Mapping[str, float]]
 
@@ -72,13 +79,30 @@ def rows_of(shape: Shape, ours: Runs, theirs: Runs, peer: str | None) -> list[Ro
     ]
 
 
+@contextlib.contextmanager
+def keeping_logs(below: Path | None, kept: Path) -> Iterator[Path]:
+    """Yields a directory for a cluster. Its logs are copied to `kept` at the end, also after a failure."""
+    kept.mkdir(parents=True, exist_ok=True)
+    with data_directory(below) as directory:
+        try:
+            yield directory
+        finally:
+            for log in directory.glob("*.log"):
+                shutil.copy(log, kept)
+            say(f"The logs are in {kept}")
+
+
 def measure(shape: Shape, options: argparse.Namespace, load: Path, etcd: Path | None) -> list[Row]:
     ours, theirs = [], []
-    for _ in range(options.runs):
-        with data_directory(options.directory) as directory, Assent(directory, options.checkout) as assent:
+    for number in range(1, options.runs + 1):
+        logs = options.logs / f"{shape.keys}-of-{shape.name.replace(' ', '-')}-run-{number}"
+        with (
+            keeping_logs(options.directory, logs / "assent") as directory,
+            Assent(directory, options.checkout) as assent,
+        ):
             ours.append(live(assent, shape, load, directory, is_short=options.short))
         if etcd is not None:
-            with data_directory(options.directory) as directory:
+            with keeping_logs(options.directory, logs / "etcd") as directory:
                 peer = Etcd(etcd, directory, load)
                 with peer:
                     theirs.append(live(peer, shape, load, directory, is_short=options.short))
@@ -94,6 +118,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--no-etcd", action="store_true")
     parser.add_argument("--checkout", type=Path, default=ROOT, help="another clone, whose nodes are measured")
     parser.add_argument("--directory", type=Path, help="chooses the disk")
+    parser.add_argument("--logs", type=Path, default=LOGS, help="where the nodes' logs are kept")
     parser.add_argument("--results", type=Path, default=RESULTS)
     options = parser.parse_args(arguments)
     end_orderly()

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.harness import say
-from bench.large.sides import PATIENCE_SECONDS, Assent, Side, work
+from bench.large.sides import ELECTION_TIMEOUT_MS, PATIENCE_SECONDS, Assent, Side, work
 from tests.harness.process_cluster import ClusterFailed
 
 MEBIBYTE = 1 << 20
@@ -47,8 +48,8 @@ def live(side: Side, shape: Shape, load: Path, directory: Path, *, is_short: boo
 
     def note(name: str, value: float) -> None:
         figures[name] = value
-        turns = f"; long turns so far: {side.long_turns()}" if isinstance(side, Assent) else ""
-        say(f"{type(side).__name__}, {shape.keys} of {shape.name}: {name} {value:.2f}{turns}")
+        clock = time.strftime("%H:%M:%S", time.gmtime())  # to find the phase in the nodes' logs
+        say(f"{clock} {type(side).__name__}, {shape.keys} of {shape.name}: {name} {value:.2f}")
 
     def put(count: int, callers: int, group: int) -> int:
         job = {"keys": shape.keys, "size": shape.value_bytes, "group": group}
@@ -67,7 +68,7 @@ def live(side: Side, shape: Shape, load: Path, directory: Path, *, is_short: boo
         note("written", ((_written_bytes(directory) or 0) - written_before) / MEBIBYTE)
     if is_short:
         note("backup", _backup_seconds(side, directory))
-        note("elections", side.term() - term)
+        _note_stalls(side, term, note)
         return figures
     note("memory", _most_memory(side))
     if isinstance(side, Assent):
@@ -88,10 +89,22 @@ def live(side: Side, shape: Shape, load: Path, directory: Path, *, is_short: boo
     said = work(load, side.etcd_endpoints(), work="delete", count=doomed, callers=1, group=group)
     note("deletion", said["seconds"])
     note("memory after deletion", _settled_memory(side, min(SETTLE_SECONDS, figures["memory"] / 40)))
-    note("elections", side.term() - term)
-    if isinstance(side, Assent):
-        note("long turns", side.long_turns())
+    _note_stalls(side, term, note)
     return figures
+
+
+def _note_stalls(side: Side, first_term: int, note: Callable[[str, float], None]) -> None:
+    note("elections", side.term() - first_term)
+    if not isinstance(side, Assent):
+        return
+    logs = side.logs()
+    for cause in logs.elections(ELECTION_TIMEOUT_MS / 1000):
+        say(f"  {cause}")
+    for whose, of_leader in (("a leader", True), ("other nodes", False)):
+        turns = logs.long_turns(of_leader=of_leader)
+        note(f"long turns of {whose}", len(turns))
+        if turns:
+            say(f"  the longest: {max(turns, key=lambda turn: turn.processor_seconds)}")
 
 
 def _backup_seconds(side: Side, directory: Path) -> float:

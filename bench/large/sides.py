@@ -1,4 +1,7 @@
-"""Three nodes of Assent and of etcd behind the same few calls. Both have their defaults, but etcd's quota."""
+"""Three nodes of Assent and of etcd behind the same few calls.
+
+Both have their defaults, except that etcd has a larger quota and Assent has etcd's election timeout.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,13 @@ from typing import Any, Protocol
 
 import psutil
 
-from actors.histogram import BOUNDS_SECONDS
+from bench.large.logs import Logs
 from bench.peers.etcd_cluster import EtcdCluster, call
-from kvstore.client import Client
 from kvstore.testing.ports import free_ports
 from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 
 PATIENCE_SECONDS = 1800.0
-LONG_TURN_SECONDS = 0.1024  # a bound of the nodes' histogram
+ELECTION_TIMEOUT_MS = 1000  # three nodes share one disk here, whose stalls often exceed the default
 _ETCD_QUOTA = "--quota-backend-bytes=8589934592"
 
 
@@ -72,17 +74,23 @@ class Assent(ProcessCluster):
         super().__init__(directory)
         self._checkout = checkout
         self._proxies = {name: f"127.0.0.1:{port}" for name, port in zip(self.names, free_ports(3))}
-        self._ended_long_turns = 0  # of the processes that were killed
+        self._program = directory / "program"  # the checkout's packages, beside this tree's timed_node.py
+        self._program.mkdir(parents=True)
+        for package in ("actors", "raft", "kvstore", "assentd"):
+            (self._program / package).symlink_to(checkout.resolve() / package)
+        shutil.copy(Path(__file__).with_name("timed_node.py"), self._program)
+
+    def module_of(self, name: str) -> str:
+        return "timed_node"
 
     def program_of(self, name: str) -> Path:
-        return self._checkout
+        return self._program
 
     def start(self, name: str) -> None:
-        self.arguments = [f"--etcd={self._proxies[name]}"]
+        self.arguments = [f"--etcd={self._proxies[name]}", f"--election-timeout-ms={ELECTION_TIMEOUT_MS}"]
         super().start(name)
 
     def kill(self, name: str) -> None:
-        self._ended_long_turns += self._long_turns_of(name)
         proxies = psutil.Process(self.pid(name)).children()
         super().kill(name)
         for proxy in proxies:
@@ -103,14 +111,8 @@ class Assent(ProcessCluster):
         status = self.wait_for(f"the status of {name}", lambda: self.status(name))
         return int(status["store_bytes"] + status["history_bytes"])
 
-    def long_turns(self) -> int:
-        """How many turns of all nodes have taken longer than LONG_TURN_SECONDS."""
-        return self._ended_long_turns + sum(map(self._long_turns_of, self.names))
-
-    def _long_turns_of(self, name: str) -> int:
-        with Client([self.client_endpoints[name]], timeout_seconds=30) as client:
-            *counts, _ = client.metrics(self.client_endpoints[name])["loop_turn_seconds"]
-        return int(sum(counts[BOUNDS_SECONDS.index(LONG_TURN_SECONDS) + 1 :]))
+    def logs(self) -> Logs:
+        return Logs.parse({name: self.log(name).read_text(errors="replace") for name in self.names})
 
     def save(self, file: Path) -> None:
         with self._command("snapshot", "save", str(file)):
