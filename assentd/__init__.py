@@ -12,9 +12,15 @@ if TYPE_CHECKING:
     from kvstore.recipes import *  # noqa: F403
     from kvstore.testing.cluster import ClusterFailed as ClusterFailed
     from kvstore.testing.cluster import ClusterForTests as ClusterForTests
+
+    __version__: str
 else:  # hidden from type checkers, which would take any name for one that exists
 
     def __getattr__(name):
+        if name == "__version__":
+            from kvstore.version import VERSION
+
+            return VERSION
         # Tools probe modules for all kinds of names. Ours are those of classes.
         if name[:1].isupper() or name == "__all__":
             from assentd.names import find

@@ -34,6 +34,10 @@ def test_it_has_the_cluster_for_tests_and_short_names():
     assert {"Client", "Queue", "ClusterFailed"} <= set(dir(assentd))
 
 
+def test_it_has_the_version_of_the_package():
+    assert f"\nversion = {assentd.__version__}\n" in (ROOT / "setup.cfg").read_text()
+
+
 def test_a_name_that_it_lacks_is_an_error():
     with pytest.raises(ImportError, match="cannot import name 'Clinet' from 'assentd'"):
         from assentd import Clinet  # noqa: F401
