@@ -60,7 +60,7 @@ def headline(parts: dict[str, Part]) -> str:
 
 
 def fleet_headline(part: Part) -> str:
-    """Returns the ratios to etcd that have a goal, of both fleets side by side."""
+    """Returns the ratios to etcd that have a goal, of both fleets side by side, and any harm."""
     phases: dict[str, list[str]] = {}
     for row in part.rows:
         if row.goal is not None:
@@ -70,7 +70,12 @@ def fleet_headline(part: Part) -> str:
         f"{FLEETS['etcd']} programs with etcd's Go client",
         f"{FLEETS['own']} with Assent's client",
     ]
-    return _markdown(header, ((phase, *ratios) for phase, ratios in phases.items()))
+    text = _markdown(header, ((phase, *ratios) for phase, ratios in phases.items()))
+    for row in part.rows:
+        if row.harm("ours") or row.harm("base"):
+            ours, etcd = row.harm("ours") or "no harm", row.harm("base") or "no harm"
+            text += f"\n\nIn all rounds of *{row.name}*, Assent had “{ours}”, and etcd “{etcd}”."
+    return text
 
 
 def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

@@ -90,6 +90,13 @@ def test_three_whole_rounds_are_published():
     assert publish.with_figures(page, part(measured(FLEET_ROWS))).count("0.50 (0.50 to 0.50)") == 6
 
 
+def test_the_headline_names_the_harm_beside_the_ratios():
+    rows = measured(FLEET_ROWS)
+    rows[0].ours[1].harm = {"leases lost": 7}
+    page = "<!-- figures: fleet_headline -->\n<!-- end of figures -->"
+    assert "leases lost: 7" in publish.with_figures(page, {"fleet": Part("etcd 1", "", rows, began_at=[0])})
+
+
 @pytest.mark.full
 @pytest.mark.parametrize(("options", "phases"), [([], 4), (["--start-only"], 1)], ids=["all", "start"])
 def test_a_small_fleet_goes_through_its_phases(tmp_path, options, phases):
