@@ -8,6 +8,8 @@ use_directory_urls: false  # the pages can be read without a web server; the sea
 exclude_docs: |
   *.py
   requirements.txt
+not_in_nav: |
+  docs/seeds.md
 hooks: [docs/hooks.py]
 
 theme:
@@ -65,6 +67,7 @@ nav:
       - docs/tutorial.md
       - docs/coming-from.md
       - docs/evidence.md
+      - docs/compatibility.md
   - Programming:
       - docs/client.md
       - docs/django.md
@@ -140,6 +143,7 @@ nav:
       - docs/protocol.md
       - bench/README.md
       - CHANGELOG.md
+      - docs/reference/earlier-releases.md
   - Contributing:
       - CONTRIBUTING.md
       - docs/architecture.md

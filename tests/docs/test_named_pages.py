@@ -9,19 +9,30 @@ from tests.docs.markdown import ROOT, anchors
 
 FOLDERS = ("actors", "raft", "kvstore", "assentd", "deploy", "bench", "examples")
 ENDINGS = {".py", ".yml", ".yaml", ".tpl", ".txt", ".service", ".env", ".js"}
-# Released programs and alert rules send operators to these sections of docs/operations.md, and to those of
-# the alarms. They run on after an upgrade, so a section stays even when nothing in this tree names it.
+# The links in the programs, charts, units and alert rules of all releases. These run on after an upgrade, so a
+# page or section stays even when nothing in this tree names it. The sections of the alarms stay, too.
 RELEASED = {
-    "a-job-is-overdue",
-    "a-lost-majority",
-    "a-node-keeps-crashing",
-    "backups-by-schedule",
-    "clients-that-are-turned-away",
-    "frequent-changes-of-the-leader",
-    "one-program-floods-the-cluster",
-    "slow-disks-networks-and-requests",
-    "the-archive-is-behind",
-    "writes-that-fail",
+    "backup.md": "",
+    "cli.md": "",
+    "configuration.md": "",
+    "containers.md": "",
+    "deployment.md": "",
+    "disk.md": "",
+    "library.md": "",
+    "members.md": "when-a-node-waits",
+    "operations.md": """
+        a-job-is-overdue a-lost-majority a-node-keeps-crashing backups-by-schedule
+        clients-that-are-turned-away frequent-changes-of-the-leader limit_near member_behind member_silent
+        no_leader one-program-floods-the-cluster other_cluster quorum_at_risk quota_exceeded
+        slow-disks-networks-and-requests space_low the-archive-is-behind writes-that-fail
+    """,
+    "protocol.md": "",
+    "recipes/keys.md": "",
+    "reference/chart.md": "single-backups",
+    "reference/exit-codes.md": "",
+    "restore.md": "",
+    "seeds.md": "when-a-node-waits",
+    "upgrade.md": "revisions-with-16-digits",
 }
 
 
@@ -36,7 +47,8 @@ def test_the_pages_that_the_source_names_are_there() -> None:
 
 
 def test_the_sections_that_releases_name_stay() -> None:
-    assert RELEASED - anchors(ROOT / "docs" / "operations.md") == set()
+    for page, sections in RELEASED.items():
+        assert set(sections.split()) - anchors(ROOT / "docs" / page) == set(), page
 
 
 def test_the_pages_and_headings_that_released_programs_name_stay() -> None:
@@ -49,6 +61,6 @@ def test_the_pages_and_headings_that_released_programs_name_stay() -> None:
         named.update(re.findall(r'(?:"([\w ]+)" in )?(docs/[\w/-]+\.md)', text))
     assert len(named) > 10
     for heading, page in sorted(named):
-        path = ROOT / page.replace("seeds.md", "members.md")  # the changelog of 0.5 leads there
+        path = ROOT / page
         assert path.is_file(), page
         assert not heading or heading.lower().replace(" ", "-") in anchors(path), f"{heading} in {page}"
