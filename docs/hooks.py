@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import re
+from typing import Any
 
 
-def on_page_markdown(markdown: str, **_: object) -> str:
-    """Leaves only the language after an opening fence: tests of the documentation read the other words."""
+def on_page_markdown(markdown: str, page: Any, **_: object) -> str:
+    """Gives each class of the client's reference a heading, and each error its bases.
+
+    Also leaves only the language after an opening fence: tests of the documentation read the other words.
+    """
+    show_bases = page.file.src_uri.endswith("client/errors.md")
+    options = f"    options: {{show_root_heading: true, show_root_full_path: false, show_bases: {show_bases}}}"
+    markdown = re.sub(r"^::: kvstore\.client\.\w+$", rf"\g<0>\n{options}", markdown, flags=re.MULTILINE)
     return re.sub(r"^(```\w+) .*$", r"\1", markdown, flags=re.MULTILINE)
 
 

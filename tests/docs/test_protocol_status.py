@@ -13,7 +13,6 @@ from tests.harness.memory_cluster import MemoryCluster
 
 PAGE = ROOT / "docs" / "protocol.md"
 ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| ([\w ]+) \| .+ \|$", re.MULTILINE)
-LABELLED = re.compile(r"`(\w+)\{([\w, ]+)\}`")
 TYPES = {
     "str": (str,),
     "str or nil": (str, type(None)),
@@ -53,9 +52,8 @@ def test_a_node_sends_the_documented_fields_and_no_other() -> None:
     assert {cluster.status(name)["cluster_id"] for name in cluster.names} == {f"{7:016x}"}
 
 
-def test_the_labels_and_the_kind_of_each_series_of_metrics_are_documented() -> None:
-    labels = {name: tuple(said.split(", ")) for name, said in LABELLED.findall(section(PAGE, "18."))}
-    assert labels == {series.name: series.labels for series in SERIES if series.labels}
+def test_the_kind_of_each_series_of_metrics_is_documented() -> None:
+    """The labels are in reference/metrics.md, whose table test_tables.py checks."""
     assert str(BUCKETS + 2) in section(PAGE, "18.").partition("\n")[2].split()
     for series in SERIES:
         is_histogram = series.name.endswith("_seconds") and series.name != "process_start_time_seconds"

@@ -1,6 +1,8 @@
 """`python -m tests.endurance --minutes 60 --seed 7`: all features at once, while the runbooks are played.
 
 Prints what it does and sees. If anything was wrong, the exit code is 1 and the logs stay.
+
+`--minutes 6` plays each runbook once, and `--only node_down` plays one.
 """
 
 from __future__ import annotations

@@ -1,6 +1,22 @@
 """The programs of releases, for tests that run them beside the present code.
 
 The nodes of `UPGRADABLE` run in one cluster with this version. Of older releases, only the clients must work.
+
+`tests/cluster/test_rolling_upgrade.py` upgrades a cluster of the last release to the present code, and
+`test_interface.py` checks that the code still has the public names, arguments and flags of each release. So
+after a release, add each newly documented module to `MODULES` in `interface.py`. Then add the release's
+source, and record what it offers and stores:
+
+    git archive -9 -o tests/golden/program-VERSION.zip vVERSION actors raft kvstore assentd
+    unzip -d build/released tests/golden/program-VERSION.zip
+    PYTHONPATH=build/released python -P tests/golden/interface.py > tests/golden/interface-VERSION.txt
+    PYTHONPATH=build/released python -P tests/golden/make_released.py VERSION
+    PYTHONPATH=build/released python -P tests/golden/released_library.py VERSION
+
+Name the release as `LAST` here, with its cluster version, and list in `UPGRADABLE` the releases from which
+users upgrade directly. Name its commit as `LAST_RELEASE` in `tests/project/tree.py`, from which the campaigns
+`chart` and `engines` upgrade. Add it to the versions in `test_released_node.py`. Keep the source of the
+previous release, because its clients are still tested.
 """
 
 from __future__ import annotations

@@ -1,6 +1,11 @@
 """Partial faults of one node, the habits of clients, and the verdict on service and diagnosis.
 
 Pure. The simulator and the lab draw from here and are judged here; each causes the faults in its own way.
+
+From 8 s after the fault, each client must be served three times in four. A fault that shows only as lag gets
+30 s. By then, `doctor` must blame no healthy node, and must name the impaired one if the fault touches its
+log or its client port. The lab allows 15 s more, and ignores slow syncs and round trips of healthy nodes. It
+needs an idle machine, or deadlines of 50 ms pass without any fault.
 """
 
 from __future__ import annotations

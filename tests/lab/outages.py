@@ -2,6 +2,10 @@
 
 Each seed has a new cluster with a long log, and a minute of outages and restarts. `residents.py` has the
 programs, and `outage_judge.py` the checks. The logs of a failure stay.
+
+No lease may end early or live forever, no waiter may lose its place to an outage, no unfinished job may be
+deleted, and no restarted node may serve old data. No wait may get its turn inside a `with` block whose hold
+an outage took.
 """
 
 from __future__ import annotations

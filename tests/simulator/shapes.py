@@ -1,6 +1,16 @@
 """What tests make of a swarm: runs of one kind, whatever their seed would have drawn.
 
 Each has a name here, by which a failure can be run again: `python -m tests.simulator --shape NAME --seed N`.
+
+Some faults strike right after an event, such as the start of a rebuild, because a random time seldom hits so
+short a window. Besides the checks of every run, this must hold:
+
+- Bootstraps and lost disks: two clusters never mix their data. With `--cluster`, the clients' history is not
+  checked.
+- `library`: each call ends by its deadline. A command is applied at most once, in order, and never after
+  `NotApplied`.
+- `pulsed`: a pulse makes no watch miss an event, or promise a revision too early.
+- `returns`: no lease expires early or gets two grace periods. A restarted node serves no stale data.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """`python -m tests.campaigns.chaos`: five real nodes meet faults in any order and overlap.
 
 At most one node lacks its data at a time, unless all are restored, and no volume is ever copied.
+
+With `--cluster`, an operator does what the nodes' alarms and exit codes ask for.
 """
 
 from __future__ import annotations

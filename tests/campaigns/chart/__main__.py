@@ -1,6 +1,8 @@
 """`python -m tests.campaigns.chart --programs DIR [STORY …]`: the chart and the manifests at work.
 
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
+
+The campaign changes nothing outside its own Linux namespaces.
 """
 
 import argparse

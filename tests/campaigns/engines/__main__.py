@@ -1,6 +1,11 @@
 """`python -m tests.campaigns.engines --cache DIR [STORY …]`: the pages' own lines on real Docker and systemd.
 
 Prints a line for each step that passed. If one fails, it prints the ends of the logs, and the exit code is 1.
+
+The campaign starts its own Docker engine without a route out, and leaves the machine's engine alone. Only the
+first run downloads, into the cache. With cgroups of version 2, the story `memory` needs a cgroup that passes
+the memory controller on to its children. The backup unit also runs with four other layouts of its key file,
+and with three drop-ins.
 """
 
 import argparse

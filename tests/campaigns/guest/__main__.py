@@ -1,6 +1,10 @@
 """`python -m tests.campaigns.guest --cache DIR --programs DIR [STORY …]`: Assent on its own kernel.
 
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
+
+The guest's network has no route out, and only the first run downloads. qemu emulates one slow processor, so
+the nodes have an election timeout of 1333 ms. The image for the pods is built from the guest's own system,
+with the Dockerfile's settings. A stand-in serves the names and addresses of Services.
 """
 
 import argparse

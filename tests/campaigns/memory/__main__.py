@@ -2,6 +2,8 @@
 
 Each seed draws a workload. No node may end, or need over a quarter more memory to come back than its peers
 needed to serve. No acknowledged write may be lost.
+
+What the peers needed counts as at least 128 MiB, and includes what they have kept from catching up earlier.
 """
 
 import argparse

@@ -2,6 +2,31 @@
 
 A search of the design passes only if it was exhaustive: spin has stored each state whole, and has met neither
 its limit of depth nor that of memory.
+
+The models are written from the design, and leave this out:
+
+- An election is one step, and an acknowledgement arrives at once or never. There are no reads, pre-votes,
+  timers, snapshots or damaged files.
+- Each change of the members takes one or two entries. So a search holds only a few changes, and no new name
+  joins in the model of membership.
+- All nodes listen to all, so the models cannot show that a node fails to connect. They show that a stuck node
+  asks for a rebuild, but not that the rebuild ends.
+- The model of the bootstrap has no Raft and no rebuilds, and its archive always answers. A node that started
+  before the archive named a successor serves on, in the model as in the product.
+- The model of starts has no joint configurations, and no restore of several nodes by hand. Only `copied`
+  copies a volume, and no cluster mixes releases.
+
+A term must have one leader with all committed entries, and no second cluster may serve. Data is moved only
+after it was replaced, and revisions never fall. Where a second cluster can arise, it must neither erase nor
+stop the first. A node must stop if its leader contradicts it. These invariants allow for three limits of the
+design:
+
+- With `--cluster`, a node that has lost its disk and an initial member that never got an entry can bootstrap
+  a second cluster.
+- If a disk is lost during the first election, a node can forget a committed no-op. No write is lost, but
+  another node may stop as `contradicted`. The search `lost-no-op` prints the steps.
+- If an old copy has elected a second leader in the same term, only the content of entries shows the
+  contradiction. Nodes compare that while both logs still have the entries, and the model does not.
 """
 
 from __future__ import annotations

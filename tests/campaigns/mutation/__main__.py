@@ -2,6 +2,10 @@
 
 Only a copy of the tree is changed. A survivor is no error, since it may do just what the source does. Ends
 with a code other than 0 if the tests fail on the tree as it is.
+
+`nearest.py` names the files to mutate, and the quick tests for each. `WITHOUT=150:1` leaves out an earlier
+draw of 150 mutants with the seed 1. A mutant is caught if the tests fail, or hang for ten minutes. Many are
+easy to catch, because they raise a `TypeError`.
 """
 
 from __future__ import annotations

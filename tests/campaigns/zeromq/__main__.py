@@ -1,4 +1,18 @@
-"""Runs the programs of docs/zeromq.md in the lab, while nodes and clients fail. Logs of a failure stay."""
+"""Runs the programs of docs/zeromq.md in the lab, while nodes and clients fail. Logs of a failure stay.
+
+`--minutes 0` plays each fault once, in about six minutes. `--page` takes the Python code from another version
+of the guide.
+
+Puts are delayed until their writers give up, and holders are paused or cut off until their leases end. What
+the programs saw is compared with the store's history:
+
+- No older write replaces an acknowledged value, unless its program was told that the outcome is unknown.
+- A counter has all acknowledged increments, and at most the unknown ones besides.
+- Holders that are not paused never overlap, and no fenced write lands late.
+- A follower sees each change once and in order, or lists anew.
+
+A run also fails if it had no late put, no refused fenced write, or no follower that had to list anew.
+"""
 
 from __future__ import annotations
 

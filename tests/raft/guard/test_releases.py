@@ -2,6 +2,9 @@
 
 Each replica has the acknowledged state or refuses, and one that runs the right program never refuses.
 `make campaign NAME=releases` draws more.
+
+A replica that catches up on calls that its peers have not compared yet may log `replay_differs` instead of
+refusing. It must then refuse at the next comparison.
 """
 
 import os
