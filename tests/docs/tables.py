@@ -113,7 +113,7 @@ def commands(page):
         rows[heading] += _command_rows(name, cli.get_command(click.Context(cli), name))
     for heading, its in rows.items():
         [old] = re.findall(rf"(?ms)^## {heading}\n.*?(?=^## )", page)
-        page = page.replace(old, with_table(old, "| command | does | options |", lambda _, its=its: its))
+        page = page.replace(old, with_table(old, "| command | does |", lambda _, its=its: its))
     return page
 
 
@@ -123,18 +123,9 @@ def _command_rows(name, command):
         usage = [each for each in command.collect_usage_pieces(click.Context(command)) if each != "[OPTIONS]"]
         words = [name] if is_group else [name, *usage]
         does = " ".join(command.help.partition("\n\n")[0].split())
-        options = ", ".join(f"`{flag}`" for flag in _flags(command))
-        if name == "node":
-            options = "[settings](configuration.md)"
-        yield f"`{' '.join(words).replace('|', '/')}`", does, options or "none"
+        yield f"`{' '.join(words).replace('|', '/')}`", does
     for part, found in command.commands.items() if is_group else ():
         yield from _command_rows(f"{name} {part}", found)
-
-
-def _flags(command):
-    options = (each for each in command.params if isinstance(each, click.Option) and not each.hidden)
-    # Each command repeats the global options, with this help.
-    return [max(option.opts, key=len) for option in options if option.help != "See `assent --help`."]
 
 
 def metrics(page):
