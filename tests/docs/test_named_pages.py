@@ -9,8 +9,8 @@ from tests.docs.markdown import ROOT, anchors
 
 FOLDERS = ("actors", "raft", "kvstore", "assentd", "deploy", "bench", "examples")
 ENDINGS = {".py", ".yml", ".yaml", ".tpl", ".txt", ".service", ".env", ".js"}
-# The links in the programs, charts, units and alert rules of all releases. These run on after an upgrade, so a
-# page or section stays even when nothing in this tree names it. The sections of the alarms stay, too.
+# The links in the programs, charts, units and alert rules of all releases. These run on after an upgrade, so
+# a page or section stays even when nothing in this tree names it. The sections of the alarms stay, too.
 RELEASED = {
     "backup.md": "",
     "cli.md": "",

@@ -4,6 +4,8 @@ Each seed draws a workload. No node may end, or need over a quarter more memory 
 needed to serve. No acknowledged write may be lost.
 
 What the peers needed counts as at least 128 MiB, and includes what they have kept from catching up earlier.
+
+After a node has needed too much, the campaign goes on with its other checks, and fails at the end.
 """
 
 import argparse

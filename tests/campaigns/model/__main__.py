@@ -27,6 +27,8 @@ design:
   another node may stop as `contradicted`. The search `lost-no-op` prints the steps.
 - If an old copy has elected a second leader in the same term, only the content of entries shows the
   contradiction. Nodes compare that while both logs still have the entries, and the model does not.
+
+The search for a planted fault, such as `foreign-id`, prints the steps that break its invariant.
 """
 
 from __future__ import annotations
