@@ -8,7 +8,7 @@ from actors import Address
 from raft.actor_messages import Campaign, CheckQuorumDue, Committed, Propose, Read, ReadReady, Refused
 from raft.core.messages import AppendResponse, HeartbeatResponse, PreVoteResponse, VoteResponse
 from raft.core.ready import Role
-from tests.raft.replication.replication_node import Node, append
+from tests.raft.replication.replication_node import Node
 
 SYNC_SECONDS = 2.4
 PAUSE_SECONDS = 0.31  # a little more than the pause after such a sync
@@ -87,14 +87,12 @@ def test_a_quick_sync_ends_the_waiting_of_proposals() -> None:
 
 
 def test_a_commit_index_that_entries_have_just_stored_gets_no_sync_of_its_own() -> None:
-    node = slowed(Node())
-    node.hear("b", append(1, 1))
-    node.hear("b", append(1, prev=(1, 1), commit_index=1))
-    node.diary()
-    receive(node, "b", append(1, 1, prev=(1, 1), commit_index=1))
-    node.world.actor.on_deadline()
-    assert node.core.saved_commit_index == 1
-    receive(node, "b", append(1, prev=(2, 1), commit_index=2))
+    node = Node("a")
+    node.hear("a", Campaign(0))
+    node.hear("a", proposal(1))
+    assert node.core.saved_commit_index < node.core.commit_index
+    slowed(node).diary()
+    receive(node, "a", proposal(2))
     node.world.actor.on_deadline()
     assert node.diary().count("sync") == 1
 
