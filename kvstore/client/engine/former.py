@@ -63,15 +63,27 @@ class FormerConnections:
         if state is LinkState.READY:
             connection.spare(now - link.heard_at, now)
         self._links.counters["connections_restored"] += 1
-        has_successor = self._links.believed_leader not in (None, link)
+        takes_calls = state is LinkState.READY and self._links.believed_leader in (None, link)
         for request_id, serial, call in calls:
             if (call.request_id, call.serial) != (request_id, serial):
                 continue
             if call.done and call.on_late is not None:
                 connection.add_expired(call)
-            elif not (call.done or has_successor):
+            elif takes_calls and not call.done:
                 call.link, link.pending[request_id] = link, call
         return list(link.pending.values())
+
+    def resume_channel(self, link: Link, relay_link: Link, now: float) -> bool:
+        """Opens a relayed link with its former channel, if that passes through `relay_link`. A new channel
+        there would end the former one, and lose its answers. Returns whether it did."""
+        former = self._of(link)
+        if former is None or former.connection.outlet != relay_link.connection.number:
+            return False
+        number = former.connection.number
+        self.by_connection[number] = former._replace(state=LinkState.OPENING)
+        self.restore(number, now)
+        former.connection.opened_at = former.connection.connected_at = now
+        return True
 
     def is_inside(self, channel: int, link: Link) -> bool:
         """Tells whether a former connection is a channel inside the present connection of this link."""

@@ -300,6 +300,9 @@ class Links:
 
     def open(self, link: Link, now: float, relay_link: Link | None = None) -> None:
         assert link.state is LinkState.CLOSED, f"{link.endpoint} is {link.state.value}"
+        if relay_link is not None and self.former.resume_channel(link, relay_link, now):
+            self.probe(link, now)  # if the channel has lost a frame, this one ends it
+            return
         number = self.take_connection()
         link.state, link.connection = LinkState.OPENING, Connection(number, now)
         self.by_connection[number] = link
@@ -642,11 +645,6 @@ class Links:
                 self.open(first, now)
             elif self.may_probe(first, now):
                 self.probe(first, now)
-
-    def lag_seconds(self, now: float) -> float:
-        """Returns the lag of the slowest node, or 0 if none is slow."""
-        seconds = max(link.lag_seconds(now) for link in self.all)
-        return seconds if seconds > timeouts.SLOW_PROBE_SECONDS else 0.0
 
     def search_seconds(self, now: float) -> float:
         return now - self._search_began_at if self.search_at is not None else 0.0

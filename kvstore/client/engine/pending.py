@@ -72,6 +72,11 @@ class PendingCalls:
     def __contains__(self, call: Call) -> bool:
         return self._open.get(call.serial) is call
 
+    def get(self, serial: int) -> Call | None:
+        """Returns the call with this serial, unless it has ended."""
+        call = self._open.get(serial)
+        return None if call is None or call.done else call
+
     def all(self) -> list[Call]:
         """Returns the calls whose callbacks have not returned yet, the oldest first."""
         return list(self._open.values())
