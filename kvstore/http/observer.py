@@ -20,7 +20,7 @@ from kvstore.http.recent_events import Timeline, present_happenings
 
 PERIOD_SECONDS: Final = 5.0  # between polls while nobody views the page
 FRESH_SECONDS: Final = 0.9  # a viewer sees answers that are not much older than this
-ANSWER_SECONDS: Final = 1.0  # how long a node may take to answer, unless nodes have lately been slow
+ANSWER_SECONDS: Final = 1.0  # how long a node may take to answer, unless the first one has just been slow
 LISTEN_SECONDS: Final = 2.0  # from an answer of the first endpoint to the next question
 ASK_AGAIN_SECONDS: Final = 0.25
 ANSWER_TIMEOUT_SECONDS: Final = 10.0
@@ -56,6 +56,7 @@ class Observer:
         self._replaced_by: ClusterMismatch | None = None  # met in a poll that no node of the cluster answered
         # Since when the node at the first endpoint has owed an answer. None: it answered the latest request.
         self._silent_since: float | None = float("-inf")
+        self._lag_seconds = 0.0  # how long its latest answer took; 0 if it was quick, or did not come
         self.has_heard_own = False  # whether the node at the first endpoint has ever answered
         self.timeline = Timeline()
         self.rates = Rates()
@@ -78,7 +79,10 @@ class Observer:
     async def _listen(self) -> None:
         """Keeps a request open to the first endpoint most of the time, so a busy node has time to answer."""
         while True:
+            asked_at = self._now()
             is_heard = await self.ask_own(ANSWER_TIMEOUT_SECONDS) is not None
+            seconds = self._now() - asked_at
+            self._lag_seconds = seconds if is_heard and seconds > ANSWER_SECONDS / 2 else 0.0
             await asyncio.sleep(LISTEN_SECONDS if is_heard else ASK_AGAIN_SECONDS)
 
     async def _ask_now_and_then(self) -> None:
@@ -95,8 +99,7 @@ class Observer:
         if age_seconds >= FRESH_SECONDS:
             looking = self._look()
             if age_seconds >= 2 * FRESH_SECONDS:
-                is_slow = self._client.lowlevel.links.lag_seconds(time.monotonic())
-                await asyncio.wait([looking], timeout=ANSWER_SECONDS if is_slow else None)
+                await asyncio.wait([looking], timeout=ANSWER_SECONDS if self._lag_seconds else None)
 
     def silent_seconds(self) -> float:
         """Returns how long the node at the first endpoint has owed an answer; 0: it owes none."""
@@ -158,7 +161,7 @@ class Observer:
 
     async def _ask(self, endpoint: str, expected: str) -> None:
         began_at = self._now()
-        seconds = ANSWER_SECONDS + 2 * self._client.lowlevel.links.lag_seconds(time.monotonic())
+        seconds = ANSWER_SECONDS + 2 * self._lag_seconds
         asked = asyncio.ensure_future(self._client.metrics(endpoint, timeout_seconds=seconds))
         # If the server stops before this is awaited, asyncio would log its failure as an error.
         asked.add_done_callback(lambda done: done.cancelled() or done.exception())
