@@ -114,10 +114,12 @@ class Nodes:
         has_names: bool,
         program: str = "kvstore.cli",
         keys: Path | None = None,
+        python: Sequence[str] = (sys.executable,),
+        flags: Sequence[str] = NODE_FLAGS,
     ) -> None:
         self._status = status
         access = ["--insecure"] if keys is None else ["--keys", str(keys)]
-        program_words = [sys.executable, "-m", program, "node", *access]
+        program_words = [*python, "-m", program, "node", *access, *flags]
         where = {host.name: host.name if has_names else host.address for host in hosts}
         members = ",".join(f"{name}=tcp://{place}:{PEER_PORT}" for name, place in where.items())
         self.by_name = {
@@ -197,4 +199,4 @@ def _flags(host: Host, place: str, members: str) -> list[str]:
         "--watch": f"tcp://{any_address}:{WATCH_PORT}",
         "--cluster": members,
     }
-    return [word for flag in flags.items() for word in flag] + list(NODE_FLAGS)
+    return [word for flag in flags.items() for word in flag]

@@ -7,6 +7,7 @@ All times are those of CLOCK_MONOTONIC, which the processes of one machine share
 
 from __future__ import annotations
 
+import itertools
 import json
 import math
 import os
@@ -39,9 +40,9 @@ class Call:
 
 @dataclass(slots=True)
 class Hold:
-    """A lock or a leased key that a client had, and when it could be sure of it."""
+    """A lock, a job or a leased key that a client had, and when it could be sure of it."""
 
-    kind: str  # "lock" or "lease"
+    kind: str  # "lock", "job" or "lease"
     name: bytes  # of the lock, or the key that was put with the lease
     token: int  # of the lock, or the id of the lease
     client: str
@@ -50,6 +51,7 @@ class Hold:
     claims: list[tuple[float, float]] = field(default_factory=list)  # (from, until), as the client was told
     refused: list[float] = field(default_factory=list)  # when a write that it guards came back refused
     given_up: float = math.inf  # when its client began to give it back
+    lost: float = math.inf  # when its client saw that it was lost
 
     def until(self) -> float:
         """When it could end first, by the client's last claim."""
@@ -71,6 +73,8 @@ class Round:
     calls: list[Call] = field(default_factory=list)
     watches: list[Recorded] = field(default_factory=list)
     heard_out: list[bool] = field(default_factory=list)  # of each watch: had it time to hear of everything?
+    # Of each watch, by its name: when it began (with revision 0), and when the events of each revision came.
+    arrivals: dict[str, list[tuple[float, int]]] = field(default_factory=dict)
     holds: list[Hold] = field(default_factory=list)
     silences: list[Silence] = field(default_factory=list)
     defects: list[str] = field(default_factory=list)  # errors of clients that no fault explains
@@ -81,13 +85,13 @@ class Notebook:
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
-        self._last = 0
+        self._numbers = itertools.count(1)  # threads may share it
 
     def begin(self, what: str, /, **fields: Any) -> int:
         """Writes down the first line of something, and returns the number for all later ones."""
-        self._last += 1
-        self._write([self._last, what, fields])
-        return self._last
+        number = next(self._numbers)
+        self._write([number, what, fields])
+        return number
 
     def add(self, number: int, what: str, /, **fields: Any) -> None:
         self._write([number, what, fields])
@@ -171,9 +175,16 @@ class _Reader:
 
     def _on_registered(self, number: int, fields: dict[str, Any]) -> None:
         self._watch(number).registered = fields["revision"]
+        self._arrived(number, fields, 0)
 
     def _on_batch(self, number: int, fields: dict[str, Any]) -> None:
         self._watch(number).note(fields["revision"], [_event(event) for event in fields["events"]])
+        if fields["events"]:
+            self._arrived(number, fields, fields["revision"])
+
+    def _arrived(self, number: int, fields: dict[str, Any], revision: int) -> None:
+        if "at" in fields:
+            self._found.arrivals.setdefault(self._watch(number).name, []).append((fields["at"], revision))
 
     def _on_promise(self, number: int, fields: dict[str, Any]) -> None:
         self._watch(number).promise(fields["revision"])
@@ -201,6 +212,9 @@ class _Reader:
 
     def _on_refused(self, number: int, fields: dict[str, Any]) -> None:
         self._holds[number].refused.append(fields["at"])
+
+    def _on_lost(self, number: int, fields: dict[str, Any]) -> None:
+        self._holds[number].lost = fields["at"]
 
     def _on_given_up(self, number: int, fields: dict[str, Any]) -> None:
         self._holds[number].given_up = fields["at"]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any
@@ -39,6 +39,8 @@ class Room:
     base: bytes
     first_revision: int
     pause_seconds: float
+    ttls_seconds: Sequence[float] = TTL_SECONDS  # of locks and leases
+    wait_seconds: float = WAIT_SECONDS
     is_writing: bool = True
     last_revision: int | None = None  # what watches have to hear of, once it is known
     seen_revision: int = 0  # the newest that an answer named
@@ -228,7 +230,7 @@ def _deleted(result: Any) -> dict[str, Any]:
 # ---------------------------------------------------------------- locks and leases
 
 
-class _Owner(Worker):
+class Owner(Worker):
     """Has something for a while, and writes down for how long it may be sure of it."""
 
     def _claim(self, number: int, owned: Any) -> bool:
@@ -236,12 +238,13 @@ class _Owner(Worker):
         since = time.monotonic()
         left = owned.remaining()
         if left <= 0 or owned.lost.is_set():
+            self._room.notebook.add(number, "lost", at=since)
             return False
         self._room.notebook.add(number, "claim", since=since, until=since + left)
         return True
 
 
-class Holder(_Owner):
+class Holder(Owner):
     """Takes a lock, and writes its token where all holders of that lock do."""
 
     async def _step(self) -> None:
@@ -250,8 +253,8 @@ class Holder(_Owner):
         made: list[Any] = []
 
         def acquire(client: Any) -> Any:
-            ttl_seconds = self._random.choice(TTL_SECONDS)
-            made.append(client.lock(name, ttl_seconds=ttl_seconds, wait_seconds=WAIT_SECONDS))
+            ttl_seconds = self._random.choice(self._room.ttls_seconds)
+            made.append(client.lock(name, ttl_seconds=ttl_seconds, wait_seconds=self._room.wait_seconds))
             return made[0].acquire()
 
         called = time.monotonic()
@@ -280,12 +283,12 @@ class Holder(_Owner):
             self._room.notebook.add(number, "refused", at=time.monotonic())
 
 
-class Lessee(_Owner):
+class Lessee(Owner):
     """Puts a key with a lease that the library renews, and ends it in one of two ways."""
 
     async def _step(self) -> None:
         called = time.monotonic()
-        ttl_seconds = self._random.choice(TTL_SECONDS)
+        ttl_seconds = self._random.choice(self._room.ttls_seconds)
         lease = await self._ask("lease", self._room.base, lambda client: client.lease(ttl_seconds))
         if lease is None:
             return
@@ -367,7 +370,7 @@ class Follower(Worker):
         notebook = self._room.notebook
         if not self._is_registered:
             self._is_registered = True
-            notebook.add(self._number, "registered", revision=watch.revision)
+            notebook.add(self._number, "registered", revision=watch.revision, at=time.monotonic())
         try:
             await self._listen(watch)
         finally:
@@ -388,4 +391,5 @@ class Follower(Worker):
             if batch is not None:
                 left -= 1
                 events = [(*event[:7], event.previous) for event in batch.events]
-                self._room.notebook.add(self._number, "batch", revision=batch.revision, events=events)
+                fields = {"revision": batch.revision, "events": events, "at": time.monotonic()}
+                self._room.notebook.add(self._number, "batch", **fields)

@@ -1,0 +1,82 @@
+"""What a seed draws for one trial, and how patient its programs are. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Any
+
+# The unit of each kind's size.
+KINDS = {"delay": "s", "sync": "s", "read": "MiB/s", "quota": "cores", "crowd": "cores"}
+PROGRAMS = ("blocking", "async", "go", "page")
+PLACES = ("all", "leader", "follower")
+ARRIVALS = ("starts", "reconnects")
+FACTOR = 5  # timeouts and TTLs are this many times the lateness of an answer
+LEAST_PATIENCE_SECONDS = 10.0  # the default TTL of locks and jobs
+STALL_SECONDS = 2.5
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    seed: int
+    kind: str
+    size: float
+    nodes: int
+    place: str  # which nodes are slow
+    has_logins: bool  # of etcd's clients
+    has_latecomers: bool  # a second set of programs, with its own proxy, starts during the slowness
+    programs: tuple[str, ...] = PROGRAMS
+    crowd: int = 0  # clients
+    arrival: str = ""  # of the crowd
+    has_stall: bool = False  # the slow nodes stand still as the crowd arrives
+    election_timeout_ms: int = 0  # 0 for the product's default
+    patience_seconds: float = 0.0  # each timeout and each TTL
+    seconds: float = 0.0  # for which the slowness lasts
+
+    def lateness_seconds(self) -> float:
+        """Returns how late an answer has to be. A write waits for the sync under way, and for its own."""
+        known = {"delay": self.size, "sync": 2 * self.size}
+        return known.get(self.kind, STALL_SECONDS if self.has_stall else 0.0)
+
+    def __str__(self) -> str:
+        place = f"{self.place} of {self.nodes} nodes" if self.nodes > 1 else "the only node"
+        parts = [f"{self.kind} {self.size:g} {KINDS[self.kind]} at {place}"]
+        if self.crowd:
+            parts.append(f"a crowd of {self.crowd} {self.arrival}")
+        extras = {"stall": self.has_stall, "logins": self.has_logins, "latecomers": self.has_latecomers}
+        parts += [name for name, is_drawn in extras.items() if is_drawn]
+        return ", ".join([*parts, f"timeouts and TTLs of {self.patience_seconds:g} s"])
+
+
+def draw(seed: int, **forced: Any) -> Trial:
+    """Returns the trial of a seed. Forced fields replace the drawn ones, and change no other draw."""
+    rng = Random(seed)
+    kind = rng.choice(["delay", "delay", "delay", "sync", "sync", "read", "quota", "crowd", "crowd"])
+    kind = forced.get("kind", kind)
+    severity = min(1.0, 1.2 * rng.random())  # one trial in six is at the limit of the promise
+    mildest, worst = {
+        "delay": (0.5, 5.0),
+        "sync": (0.2, 2.4),
+        "read": (40.0, 15.0),
+        "quota": (0.3, 0.1),
+        "crowd": (0.15, 0.1),
+    }[kind]
+    is_single, place = rng.random() < (0.5 if kind == "crowd" else 0.25), rng.choice(["all", *PLACES])
+    trial = Trial(
+        seed,
+        kind,
+        size=round(mildest + severity * (worst - mildest), 2),
+        nodes=1 if is_single and kind != "read" else 3,
+        place="leader" if place == "follower" and kind in ("read", "crowd") else place,
+        has_logins=rng.random() < 0.5,
+        has_latecomers=rng.random() < 0.5 and kind != "crowd",
+    )
+    if kind == "crowd":
+        arrival = rng.choice(["starts", *ARRIVALS])
+        trial = replace(trial, crowd=rng.choice([100, 200]), arrival=arrival, has_stall=rng.random() < 0.5)
+    trial = replace(trial, **forced)
+    patience = trial.patience_seconds or max(LEAST_PATIENCE_SECONDS, FACTOR * trial.lateness_seconds())
+    # A lease that nobody can renew must have the time to end, and a crowd needs the time to join.
+    seconds = trial.seconds or (60.0 if kind == "crowd" else max(30.0, 2.5 * patience))
+    place = trial.place if trial.nodes > 1 else "all"
+    return replace(trial, place=place, patience_seconds=round(patience, 2), seconds=round(seconds, 2))

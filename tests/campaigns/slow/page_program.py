@@ -1,0 +1,150 @@
+"""`python -m tests.campaigns.slow.page_program PLAN.json`: a program with the code of docs/zeromq.md.
+
+The trial's directory has that code as `page.py`. Its timeouts and TTLs are those of the page, which are at
+least five times the longest delay. The page ends the process when it cannot renew a lease.
+"""
+
+from __future__ import annotations
+
+import importlib
+import itertools
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from typing import Any
+
+from kvstore.protocol import EVENT_DELETE, EVENT_PUT
+from tests.campaigns.slow.plan import BASE, Plan
+from tests.lab.records import MAYBE, NO
+
+KEYS = f"{BASE}/k/"
+FIELDS = ("key", "value", "create_revision", "mod_revision", "version", "lease")
+ERRORS = {"outcome_unknown": "OutcomeUnknown", "timeout": "DeadlineExceeded"}  # as the lab's judge names them
+
+
+class Program:
+    def __init__(self, plan: Plan, page: Any) -> None:
+        self._plan, self._page, self._notebook = plan, page, plan.notebook()
+        self.stopping = threading.Event()
+        self.heard_revision = 0
+        fields = {"key": KEYS, "range_end": f"{BASE}/k0", "path": "", "name": f"the watch {plan.name}.0"}
+        self.watch = self._notebook.begin("watch", **fields)
+
+    def _ask(self, kind: str, key: str, call: Callable[[], dict[str, Any]], **fields: Any) -> bool:
+        """`call` returns the fields of its answer."""
+        number = self._notebook.begin("call", kind=kind, key=key, called=time.monotonic(), **fields)
+        try:
+            answer = call()
+        except self._page.Failed as failure:
+            error, message = failure.args
+            applied = MAYBE if error in ERRORS else NO
+            fields = {"error": ERRORS.get(error, error), "applied": applied, "message": str(message)}
+            self._notebook.add(number, "failure", **fields)
+            return False
+        self._notebook.add(number, "answer", returned=time.monotonic(), **answer)
+        return True
+
+    def _values(self, role: str) -> Iterator[str]:
+        for number in itertools.count():
+            yield f"{self._plan.name}.{role}.{number}"
+            if self.stopping.wait(self._plan.pause_seconds):
+                return
+
+    def write(self) -> None:
+        key, request = f"{KEYS}a/0", self._page.request
+
+        def get() -> dict[str, Any]:
+            found = request("get", key=key)
+            records = [[found[name] for name in FIELDS]] if found["version"] else []
+            return {"revision": found["revision"], "records": records}
+
+        for value in self._values("write"):
+
+            def put(value: str = value) -> dict[str, Any]:
+                return {"revision": request("put", key=key, value=value)["revision"]}
+
+            self._ask("put", key, put, value=value)
+            self._ask("get", key, get)
+
+    def keep_lease(self) -> None:
+        def take(stack: ExitStack, key: str) -> int:
+            lease: int = stack.enter_context(self._page.leased())
+            self._page.ensure(key, key, lease)
+            return lease
+
+        self._keep("lease", "leased", take)
+
+    def keep_lock(self) -> None:
+        self._keep("lock", "lock", lambda stack, name: stack.enter_context(self._page.lock(name))[1])
+
+    def _keep(self, kind: str, folder: str, take: Callable[[ExitStack, str], int]) -> None:
+        for value in self._values(kind):
+            with ExitStack() as stack:
+                self._hold(kind, f"{BASE}/{folder}/{value}", stack, take)
+
+    def _hold(self, kind: str, name: str, stack: ExitStack, take: Callable[[ExitStack, str], int]) -> None:
+        """The page believes in a hold for as long as its process lives."""
+        called, taken = time.monotonic(), {}
+        if self._ask(f"free {kind}", name, lambda: taken.update(token=take(stack, name)) or {}):
+            fields = {"kind": kind, "name": name, "called": called, "acquired": time.monotonic()}
+            number = self._notebook.begin("hold", **fields, **taken)
+            while not self.stopping.wait(1.0):
+                self._notebook.add(number, "claim", since=fields["acquired"], until=time.monotonic())
+            self._notebook.add(number, "given_up", at=time.monotonic())
+
+    def follow(self) -> None:
+        """The page's `follow` only prints, so this listens to the answers that it gets."""
+        request, thread = self._page.request, threading.current_thread()
+
+        def overheard(op: str, **fields: Any) -> Any:
+            answer = request(op, **fields)
+            if threading.current_thread() is thread:
+                self._note_changes(answer)
+            return answer
+
+        def printed(first: Any, *words: Any, **options: Any) -> None:
+            if "file" in options:
+                print(first, *words, **options)
+
+        self._page.request, self._page.print = overheard, printed
+        self._page.follow(KEYS)
+
+    def _note_changes(self, answer: dict[str, Any]) -> None:
+        now = time.monotonic()
+        if "items" in answer:
+            self._notebook.add(self.watch, "registered", revision=answer["revision"], at=now)
+        for revision, changes in itertools.groupby(answer.get("events", []), lambda each: each["mod_revision"]):
+            events = [
+                [EVENT_PUT, *(each[name] for name in FIELDS), None]
+                if each["type"] == "put"
+                else [EVENT_DELETE, each["key"], "", 0, revision, 0, 0, None]
+                for each in changes
+            ]
+            self._notebook.add(self.watch, "batch", revision=revision, events=events, at=now)
+        self.heard_revision = answer["revision"]
+
+    def run(self) -> None:
+        threading.excepthook = lambda raised: self._notebook.begin("defect", what=repr(raised.exc_value))
+        roles = self.follow, self.write, self.keep_lease, self.keep_lock
+        threads = [threading.Thread(target=role, daemon=True) for role in roles]
+        for thread in threads:
+            thread.start()
+        self._plan.wait_for_order("stop")
+        self.stopping.set()
+        for thread in threads[1:]:
+            thread.join()
+        self._plan.answer("written")
+        last_revision = self._plan.wait_for_order("last_revision")
+        while self.heard_revision < last_revision:
+            time.sleep(0.1)
+        self._notebook.add(self.watch, "heard_out")
+        self._plan.answer("heard")
+        threading.Event().wait()
+
+
+if __name__ == "__main__":
+    given = Plan.given()
+    sys.path.append(given.directory)
+    Program(given, importlib.import_module("page")).run()
