@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 import shutil
 import signal
 import sys
@@ -53,6 +54,7 @@ def main() -> int:
     if forced.keys() & {"size", "crowd", "arrival"} and "kind" not in forced:
         parser.error("--size, --crowd and --arrival need --kind")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))  # so that the cgroups are removed
+    options = re.sub(r" --(minutes|seed)[ =]\S+", "", " ".join(["", *sys.argv[1:]]))
     seed, failures = first, 0
     while seed == first or time.monotonic() < until:
         trial, directory = draw(seed, **forced), Path(tempfile.mkdtemp(prefix=f"assent-slow-{seed}-"))
@@ -61,7 +63,7 @@ def main() -> int:
         verdict = "FAILED" if complaints else "passed"
         print(f"seed {seed} {verdict}: {trial}: {outcome.summary}", *complaints, sep="\n  ", flush=True)
         if complaints:
-            again = " ".join([parser.prog, *sys.argv[1:], f"--minutes 0 --seed {seed}"])
+            again = f"{parser.prog}{options} --minutes 0 --seed {seed}"
             print(f"  logs: {directory}\n  again: {again}", flush=True)
         else:
             shutil.rmtree(directory)

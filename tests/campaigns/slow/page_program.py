@@ -85,13 +85,14 @@ class Program:
                 self._hold(kind, f"{BASE}/{folder}/{value}", stack, take)
 
     def _hold(self, kind: str, name: str, stack: ExitStack, take: Callable[[ExitStack, str], int]) -> None:
-        """The page believes in a hold for as long as its process lives."""
+        """The page promises to exit before it loses a lock. It makes no such claim for a lease."""
         called, taken = time.monotonic(), {}
         if self._ask(f"free {kind}", name, lambda: taken.update(token=take(stack, name)) or {}):
             fields = {"kind": kind, "name": name, "called": called, "acquired": time.monotonic()}
             number = self._notebook.begin("hold", **fields, **taken)
             while not self.stopping.wait(1.0):
-                self._notebook.add(number, "claim", since=fields["acquired"], until=time.monotonic())
+                if kind == "lock":
+                    self._notebook.add(number, "claim", since=fields["acquired"], until=time.monotonic())
             self._notebook.add(number, "given_up", at=time.monotonic())
 
     def follow(self) -> None:

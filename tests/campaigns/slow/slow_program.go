@@ -138,19 +138,26 @@ func grant(name string) (lease clientv3.LeaseID, isGranted bool) {
 	return
 }
 
-// hold writes down a hold, and keeps it while `stays` says so and for at most so many looks.
-func hold(kind, name string, token int64, called float64, looks int, stays func() bool) bool {
+// hold writes down a hold, and keeps it while `stays` says so and for at most so many looks. etcd's client
+// may notice a loss late, so the hold is claimed only up to a read that finds its key.
+func hold(kind, name, key string, token int64, called float64, looks int, stays func() bool) bool {
 	since := now()
 	number := begin("hold", fields{"kind": kind, "name": name, "token": token, "called": called, "acquired": since})
-	for ; looks != 0 && running.Err() == nil; looks-- {
-		if !stays() {
-			add(number, "lost", fields{"at": now()})
-			return false
-		}
-		add(number, "claim", fields{"since": since, "until": now()})
+	isHeld := true
+	for ; isHeld && looks != 0 && running.Err() == nil; looks-- {
+		isHeld = stays()
 	}
-	add(number, "given_up", fields{"at": now()})
-	return true
+	if until := now(); isHeld {
+		ask("confirm", key, "", func(limited context.Context, _ fields) error {
+			found, err := client.Get(limited, key)
+			if isHeld = err != nil || len(found.Kvs) > 0; isHeld && err == nil {
+				add(number, "claim", fields{"since": since, "until": until})
+			}
+			return err
+		})
+	}
+	add(number, map[bool]string{true: "given_up", false: "lost"}[isHeld], fields{"at": now()})
+	return isHeld
 }
 
 // withSession renews a new lease through a stream.
@@ -174,7 +181,7 @@ func keepLeaseByStream() {
 	called, key := now(), base+"/leased/stream-"+unique()
 	withSession(key, func(session *concurrency.Session, stays func() bool) {
 		if put("register", key, clientv3.WithLease(session.Lease())) {
-			hold("lease", key, int64(session.Lease()), called, -1, stays)
+			hold("lease", key, key, int64(session.Lease()), called, -1, stays)
 		}
 	})
 }
@@ -187,7 +194,7 @@ func keepLeaseByCalls() {
 		return
 	}
 	asked := called
-	hold("lease", key, int64(lease), called, -1, func() bool {
+	hold("lease", key, key, int64(lease), called, -1, func() bool {
 		rest(patience/3 - time.Duration((now()-asked)*1e9))
 		renewed := asked
 		for isRenewed := false; !isRenewed; {
@@ -224,7 +231,7 @@ func lock(kind, name string, looks int) {
 			}
 			return err
 		})
-		if isTaken && hold("lock", name, token, called, looks, stays) {
+		if isTaken && hold("lock", name, mutex.Key(), token, called, looks, stays) {
 			ask("unlock", name, "", func(limited context.Context, _ fields) error { return mutex.Unlock(limited) })
 		}
 	})
