@@ -52,6 +52,11 @@ campaign-service: $(VENV)/.test
 campaign-outages: $(VENV)/.test
 	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
+## [MINUTES=30] [SEED=N] Late answers, slow disks, CPU quotas and crowds: calls succeed, and leases stay;
+## needs namespaces, golang-go and golang-etcd-server-dev
+campaign-slow: $(VENV)/.test
+	$(BIN)/python -m tests.campaigns.slow --minutes $(or $(MINUTES),30) $(if $(SEED),--seed $(SEED))
+
 ## [MINUTES=15] [SEED=N] [PAGE=docs/zeromq.md] The programs for plain ZeroMQ, in Python and Node.js,
 ## while nodes and clients fail; needs namespaces and npm
 campaign-zeromq: $(VENV)/.test

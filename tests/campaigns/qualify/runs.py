@@ -12,6 +12,7 @@ RULES = (ROOT / "tests/campaigns/rules.mk").read_text(encoding="utf-8")
 ENTRIES = {name: text for text, name in re.findall(r"(?m)((?:^#.*\n)+)campaign-(\w+):", RULES)}
 LEFT_OUT = ("figures", "mutation")  # these measure, and give no verdict
 OPTIONS = {
+    "slow": "MINUTES=30",
     "endurance": "MINUTES=120",
     "disasters": "DISASTERS=15 STORIES=5",
     "forming": "SEEDS=10",
@@ -21,7 +22,7 @@ OPTIONS = {
 }
 # Programs that make does not install, and the runs that need them.
 NEEDS = {
-    "ip": "lab chaos chaos-cluster service zeromq forming endurance kubernetes chart engines guest",
+    "ip": "lab chaos chaos-cluster service slow zeromq forming endurance kubernetes chart engines guest",
     "micromamba": "s3 kubernetes move chart engines guest celery pythons",
     "cc": "model servers",
     "spin": "model",
@@ -29,7 +30,7 @@ NEEDS = {
     "openssl": "endurance",
     "patroni": "patroni",
     "pg_ctlcluster": "patroni django",
-    "go": "move growth",
+    "go": "slow move growth",
     "mmdebstrap": "engines guest",
     "qemu-system-x86_64": "guest",
     "ssh": "guest",

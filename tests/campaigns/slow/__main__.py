@@ -31,7 +31,9 @@ def make_parser() -> argparse.ArgumentParser:
     force = parser.add_argument_group("in place of what a seed draws", argument_default=argparse.SUPPRESS)
     either = argparse.BooleanOptionalAction
     force.add_argument("--kind", choices=KINDS)
-    force.add_argument("--size", type=float, help=", ".join(f"{kind}: {unit}" for kind, unit in KINDS.items()))
+    force.add_argument(
+        "--size", type=float, help=", ".join(f"{kind}: {unit}" for kind, unit in KINDS.items())
+    )
     force.add_argument("--nodes", type=int, choices=(1, 3))
     force.add_argument("--place", choices=PLACES, help="which nodes are slow")
     force.add_argument("--programs", type=programs, help=f"some of {','.join(PROGRAMS)}")
@@ -39,7 +41,9 @@ def make_parser() -> argparse.ArgumentParser:
     force.add_argument("--latecomers", dest="has_latecomers", action=either, help="start during the slowness")
     force.add_argument("--crowd", type=int, help="how many clients the kind `crowd` has")
     force.add_argument("--arrival", choices=ARRIVALS, help="what the crowd does")
-    force.add_argument("--stall", dest="has_stall", action=either, help="slow nodes first stand still for 2.5 s")
+    force.add_argument(
+        "--stall", dest="has_stall", action=either, help="slow nodes first stand still for 2.5 s"
+    )
     force.add_argument("--election-timeout-ms", type=int)
     force.add_argument("--patience-seconds", type=float, help="each timeout and each TTL")
     force.add_argument("--seconds", type=float, help="for which the slowness lasts")

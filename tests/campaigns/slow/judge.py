@@ -56,7 +56,10 @@ def failed_calls(facts: Facts) -> Complaints:
 def lost_holds(facts: Facts) -> Complaints:
     for hold in sorted(facts.round.holds, key=lambda hold: hold.lost):
         if hold.lost < math.inf:
-            yield program_of(hold.client), f"lost the {hold.kind} {hold.name.decode()} {facts.when(hold.lost)}"
+            yield (
+                program_of(hold.client),
+                f"lost the {hold.kind} {hold.name.decode()} {facts.when(hold.lost)}",
+            )
 
 
 def repeated_jobs(facts: Facts) -> Complaints:

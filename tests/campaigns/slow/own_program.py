@@ -119,7 +119,9 @@ class Member(Keeper):
             return
         put = await self._ask("register", key, lambda client: client.put(key, "here", lease=lease))
         if put is not None and self._watch is None:
-            self._watch = await self._ask("watch", key, lambda client: client.watch("/crowd/all/", prefix=True))
+            self._watch = await self._ask(
+                "watch", key, lambda client: client.watch("/crowd/all/", prefix=True)
+            )
         if put is not None and self._watch is not None:
             await self._keep(self._note_hold("lease", key, lease.id, called), lease)
         lease.release()

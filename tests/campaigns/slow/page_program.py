@@ -116,7 +116,9 @@ class Program:
         now = time.monotonic()
         if "items" in answer:
             self._notebook.add(self.watch, "registered", revision=answer["revision"], at=now)
-        for revision, changes in itertools.groupby(answer.get("events", []), lambda each: each["mod_revision"]):
+        for revision, changes in itertools.groupby(
+            answer.get("events", []), lambda each: each["mod_revision"]
+        ):
             events = [
                 [EVENT_PUT, *(each[name] for name in FIELDS), None]
                 if each["type"] == "put"

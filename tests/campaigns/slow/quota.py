@@ -37,7 +37,10 @@ def in_cgroup(pid: int, cores: float) -> Iterator[None]:
     paths = {name: path.lstrip("/") for _, names, path in lines for name in names.split(",")}
     period, quota = round(PERIOD_SECONDS * 1e6), round(cores * PERIOD_SECONDS * 1e6)
     if "cpu" in paths:  # version 1
-        home, limits = CGROUPS / "cpu" / paths["cpu"], {"cpu.cfs_period_us": period, "cpu.cfs_quota_us": quota}
+        home, limits = (
+            CGROUPS / "cpu" / paths["cpu"],
+            {"cpu.cfs_period_us": period, "cpu.cfs_quota_us": quota},
+        )
     else:
         home, limits = CGROUPS / paths.get("", ""), {"cpu.max": f"{quota} {period}"}
     group = home / f"assent-slow-{pid}"

@@ -58,7 +58,8 @@ class Outcome:
 
 def play(trial: Trial, product: Product, directory: Path) -> Outcome:
     hosts = [*NODES[: trial.nodes], APPS, WITNESS]
-    with Lab(directory / "hosts", hosts, isolated=True, disk_bytes=1 << 30) as lab:
+    isolated = True if trial.kind == "delay" else None  # only a delay needs the lab's own network
+    with Lab(directory / "hosts", hosts, isolated=isolated, disk_bytes=1 << 30) as lab:
         world = World(lab, directory, trial, product)
         try:
             world.play()
@@ -247,7 +248,9 @@ class World:
                     self._lab.switch.change(*link, Settings(delay_seconds=size / 2))
                     stack.callback(self._lab.switch.change, *link)
             elif kind in ("sync", "read"):
-                write_whole(disk, {"seconds": size} if kind == "sync" else {"read_bytes_per_second": size * 2**20})
+                write_whole(
+                    disk, {"seconds": size} if kind == "sync" else {"read_bytes_per_second": size * 2**20}
+                )
                 stack.callback(disk.unlink)
             else:
                 stack.enter_context(quota.limited(self._pid(name), size))
@@ -268,11 +271,13 @@ class World:
         return summary
 
     def _judge_safety(self, heard_revision: int) -> None:
-        for name, program in self._programs.items():
+        for program in self._programs.values():
             if program.exit_code() is None:
                 program.kill()
         fields = {"round": 1, "base": BASE, "first_revision": self._first_revision}
-        self._finish(self._witness("judge", directory=str(self._directory), heard_revision=heard_revision, **fields))
+        self._finish(
+            self._witness("judge", directory=str(self._directory), heard_revision=heard_revision, **fields)
+        )
         for check, complaints in read_whole(self._directory / "judge.json")["complaints"].items():
             self.outcome.safety += [f"[safety: {check}] {each[:400]}" for each in complaints]
         self.outcome.safety += [f"[safety: nodes] {each}" for each in self._nodes.complaints()]
@@ -281,4 +286,6 @@ class World:
         for each in (*self._nodes.by_name.values(), *self._proxies, *self._programs.values()):
             if (code := each.exit_code()) is not None:
                 last_words = each.log_tail().rpartition("\n")[2]
-                self.outcome.promise.append(f"[processes stay] {each.log.stem}: exit code {code}: {last_words}")
+                self.outcome.promise.append(
+                    f"[processes stay] {each.log.stem}: exit code {code}: {last_words}"
+                )
