@@ -8,6 +8,7 @@ and writes the verdict. Both are processes on a host of the lab: nobody else rea
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import time
 from collections.abc import Sequence
@@ -18,8 +19,10 @@ import zmq
 
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client
+from kvstore.client.engine.credentials import encrypt
 from kvstore.client.range_results import decode_range
 from kvstore.errors import AssentError, SpaceExceeded
+from kvstore.key_files import read_client_keys
 from tests.lab.files import read_whole, write_whole
 from tests.lab.judge import Content, Evidence, Statuses, complaints_of, silences
 from tests.lab.records import outcomes, read_round, write_changes
@@ -145,6 +148,9 @@ def _state(endpoint: str, revision: int) -> Content:
     with zmq.Context() as context, context.socket(zmq.DEALER) as socket:
         socket.linger = 0
         socket.setsockopt(zmq.IPV6, 1)
+        if path := os.environ.get("ASSENT_KEYS"):  # which the clients of this process use, too
+            keys = read_client_keys(path)
+            encrypt(socket, keys, keys.cluster_keys[0])
         socket.connect(endpoint)
         while time.monotonic() < until:
             socket.send(protocol.encode_request(protocol.STALE_READ, 1, 2000, [body]))

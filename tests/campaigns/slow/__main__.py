@@ -37,6 +37,7 @@ def make_parser() -> argparse.ArgumentParser:
     force.add_argument("--nodes", type=int, choices=(1, 3))
     force.add_argument("--place", choices=PLACES, help="which nodes are slow")
     force.add_argument("--programs", type=programs, help=f"some of {','.join(PROGRAMS)}")
+    force.add_argument("--encrypted", dest="is_encrypted", action=either, help="not with --no-logins")
     force.add_argument("--logins", dest="has_logins", action=either, help="of etcd's clients")
     force.add_argument("--latecomers", dest="has_latecomers", action=either, help="start during the slowness")
     force.add_argument("--crowd", type=int, help="how many clients the kind `crowd` has")

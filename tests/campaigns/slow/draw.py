@@ -23,7 +23,8 @@ class Trial:
     size: float
     nodes: int
     place: str  # which nodes are slow
-    has_logins: bool  # of etcd's clients
+    is_encrypted: bool
+    has_logins: bool  # of etcd's clients; an encrypted cluster requires them
     has_latecomers: bool  # a second set of programs, with its own proxy, starts during the slowness
     programs: tuple[str, ...] = PROGRAMS
     crowd: int = 0  # clients
@@ -44,6 +45,7 @@ class Trial:
         if self.crowd:
             parts.append(f"a crowd of {self.crowd} {self.arrival}")
         extras = {"stall": self.has_stall, "logins": self.has_logins, "latecomers": self.has_latecomers}
+        parts += ["encrypted"] if self.is_encrypted else []
         parts += [name for name, is_drawn in extras.items() if is_drawn]
         return ", ".join([*parts, f"timeouts and TTLs of {self.patience_seconds:g} s"])
 
@@ -68,13 +70,18 @@ def draw(seed: int, **forced: Any) -> Trial:
         size=round(mildest + severity * (worst - mildest), 2),
         nodes=1 if is_single and kind != "read" else 3,
         place="leader" if place == "follower" and kind in ("read", "crowd") else place,
-        has_logins=rng.random() < 0.5,
+        is_encrypted=rng.random() < (0.75 if kind == "crowd" else 0.33),
+        has_logins=rng.random() < 0.25,
         has_latecomers=rng.random() < 0.5 and kind != "crowd",
     )
     if kind == "crowd":
         arrival = rng.choice(["starts", *ARRIVALS])
         trial = replace(trial, crowd=rng.choice([100, 200]), arrival=arrival, has_stall=rng.random() < 0.5)
     trial = replace(trial, **forced)
+    if trial.is_encrypted and forced.get("has_logins", True):
+        trial = replace(trial, has_logins=True)
+    else:
+        trial = replace(trial, is_encrypted=False)
     patience = trial.patience_seconds or max(LEAST_PATIENCE_SECONDS, FACTOR * trial.lateness_seconds())
     # A lease that nobody can renew must have the time to end, and a crowd needs the time to join.
     seconds = trial.seconds or (60.0 if kind == "crowd" else max(30.0, 2.5 * patience))

@@ -9,7 +9,8 @@ import os
 import sys
 
 from kvstore.client import Client, Operation
-from tests.campaigns.slow.plan import BASE
+from kvstore.etcd.passwords import hashed
+from tests.campaigns.slow.plan import BASE, PASSWORD
 
 # The log gets 117 MiB, which is more than a leader with 600 MiB of memory keeps at hand.
 ENTRIES, PUTS_IN_ENTRY, VALUE_BYTES = 600, 20, 10 << 10
@@ -17,7 +18,11 @@ ENTRIES, PUTS_IN_ENTRY, VALUE_BYTES = 600, 20, 10 << 10
 
 def main(errand: str, *endpoints: str) -> None:
     with Client(endpoints, timeout_seconds=60) as client:
-        if errand == "fill":
+        if errand == "logins":
+            client.users.add("app", admin=True)
+            client.users.set_password("app", hashed(PASSWORD))
+            client.users.require_login()
+        elif errand == "fill":
             puts = [Operation.put(f"/ballast/{n}", os.urandom(VALUE_BYTES)) for n in range(PUTS_IN_ENTRY)]
             for _ in range(ENTRIES):
                 client.txn().then(*puts).commit()

@@ -11,6 +11,7 @@ from tests.lab.files import read_whole, write_whole
 from tests.lab.records import Notebook
 
 BASE = "/slow"  # the lab's judge reads all keys below it, at each revision
+PASSWORD = "secret"
 LOOK_SECONDS = 0.2
 LATE_SECONDS = 1.0
 
@@ -26,7 +27,7 @@ class Plan:
     patience_seconds: float  # each timeout and each TTL
     pause_seconds: float  # between the calls of a worker
     clients: int = 1
-    password: str = ""  # of root, if etcd's clients must log in
+    password: str = ""  # of the user `app`, if etcd's clients must log in
 
     @classmethod
     def given(cls) -> Plan:

@@ -1,7 +1,7 @@
 // A program with etcd's own Go client: slow_program PLAN.json. plan.py explains the plan and the orders.
 //
-// It writes, watches, keeps two leases and a lock, and contends for another lock. Its notebook has the form of
-// tests/lab/records.py. A plan of the kind "logins" only creates root, and enables logins.
+// It writes, watches, keeps two leases and a lock, and contends for another lock. Its notebook has the form
+// of tests/lab/records.py.
 package main
 
 import (
@@ -26,7 +26,7 @@ const base = "/slow"
 type fields = map[string]interface{}
 
 var plan struct {
-	Name, Kind, Directory, Password string
+	Name, Directory, Password string
 	Endpoints                       []string
 	FirstRevision                   int64   `json:"first_revision"`
 	PatienceSeconds                 float64 `json:"patience_seconds"`
@@ -70,7 +70,7 @@ func begin(what string, values fields) int64 {
 
 // ask makes a call with the plan's timeout, and writes down what comes of it. The call fills in its answer.
 func ask(kind, key, value string, call func(context.Context, fields) error) bool {
-	number := begin("call", fields{"kind": kind, "key": key, "value": value, "called": now(), "is_etcd": true})
+	number := begin("call", fields{"kind": kind, "key": key, "value": value, "called": now()})
 	limited, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	answer := fields{}
@@ -118,8 +118,9 @@ func write() {
 		if err == nil {
 			records := [][]interface{}{}
 			for _, kv := range found.Kvs {
-				record := []interface{}{key, string(kv.Value), kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease}
-				records = append(records, record)
+				records = append(records, []interface{}{
+					key, string(kv.Value), kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease,
+				})
 			}
 			answer["revision"], answer["records"] = found.Header.Revision, records
 		}
@@ -142,7 +143,9 @@ func grant(name string) (lease clientv3.LeaseID, isGranted bool) {
 // may notice a loss late, so the hold is claimed only up to a read that finds its key.
 func hold(kind, name, key string, token int64, called float64, looks int, stays func() bool) bool {
 	since := now()
-	number := begin("hold", fields{"kind": kind, "name": name, "token": token, "called": called, "acquired": since})
+	number := begin("hold", fields{
+		"kind": kind, "name": name, "token": token, "called": called, "acquired": since,
+	})
 	isHeld := true
 	for ; isHeld && looks != 0 && running.Err() == nil; looks-- {
 		isHeld = stays()
@@ -232,14 +235,17 @@ func lock(kind, name string, looks int) {
 			return err
 		})
 		if isTaken && hold("lock", name, mutex.Key(), token, called, looks, stays) {
-			ask("unlock", name, "", func(limited context.Context, _ fields) error { return mutex.Unlock(limited) })
+			ask("unlock", name, "", func(limited context.Context, _ fields) error {
+				return mutex.Unlock(limited)
+			})
 		}
 	})
 }
 
 func follow(number int64) {
-	options := []clientv3.OpOption{clientv3.WithPrefix(), clientv3.WithRev(plan.FirstRevision)}
-	for answer := range client.Watch(context.Background(), base+"/k/", append(options, clientv3.WithCreatedNotify())...) {
+	prefix, from := clientv3.WithPrefix(), clientv3.WithRev(plan.FirstRevision)
+	answers := client.Watch(context.Background(), base+"/k/", prefix, from, clientv3.WithCreatedNotify())
+	for answer := range answers {
 		check(answer.Err())
 		if answer.Created {
 			add(number, "registered", fields{"revision": answer.Header.Revision, "at": now()})
@@ -285,8 +291,8 @@ func connect() {
 		}
 	}
 	config := clientv3.Config{Endpoints: plan.Endpoints, DialTimeout: patience}
-	if plan.Kind != "logins" && plan.Password != "" {
-		config.Username, config.Password = "root", plan.Password
+	if plan.Password != "" {
+		config.Username, config.Password = "app", plan.Password
 	}
 	for !ask("connect", "", "", func(context.Context, fields) (err error) {
 		client, err = clientv3.New(config)
@@ -296,27 +302,15 @@ func connect() {
 	}
 }
 
-func enableLogins() {
-	_, err := client.UserAdd(running, "root", plan.Password)
-	check(err)
-	_, err = client.UserGrantRole(running, "root", "root")
-	check(err)
-	_, err = client.AuthEnable(running)
-	check(err)
-}
-
 func main() {
 	text, err := os.ReadFile(os.Args[1])
 	check(err)
 	check(json.Unmarshal(text, &plan))
 	patience, pause = time.Duration(plan.PatienceSeconds*1e9), time.Duration(plan.PauseSeconds*1e9)
-	notebook, err = os.OpenFile(plan.Directory+"/0001-"+plan.Name+".history", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	path := plan.Directory + "/0001-" + plan.Name + ".history"
+	notebook, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	check(err)
 	connect()
-	if plan.Kind == "logins" {
-		enableLogins()
-		return
-	}
 	watch := begin("watch", fields{
 		"key": base + "/k/", "range_end": base + "/k0", "path": "",
 		"start_revision": plan.FirstRevision, "name": "the watch " + plan.Name + ".0",

@@ -26,6 +26,8 @@ def test_seeds_draw_each_kind_up_to_the_limit_of_the_promise():
     assert {each.place for each in TRIALS} == set(PLACES)
     crowds = {(each.arrival, each.has_stall) for each in TRIALS if each.crowd}
     assert crowds == {(arrival, has_stall) for arrival in ARRIVALS for has_stall in (False, True)}
+    logins = {(each.is_encrypted, each.has_logins) for each in TRIALS}
+    assert logins == {(False, False), (False, True), (True, True)}
     assert all(each.nodes == 3 for each in TRIALS if each.kind == "read")
 
 
@@ -38,7 +40,7 @@ def test_programs_wait_five_times_the_delay_and_the_slowness_outlasts_a_lease():
 def test_a_forced_field_leaves_the_rest_of_a_seed_alone():
     for trial in TRIALS:
         assert draw(trial.seed, kind=trial.kind) == trial
-        assert draw(trial.seed, has_logins=True) == replace(trial, has_logins=True)
+        assert draw(trial.seed, has_latecomers=True) == replace(trial, has_latecomers=True)
 
 
 def call(program, kind, called, returned=math.inf, revision=0, error=""):

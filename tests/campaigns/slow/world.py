@@ -11,12 +11,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Any
 
 from bench.deployed.programs import go_load
+from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from tests.campaigns.slow import judge, quota
 from tests.campaigns.slow.draw import STALL_SECONDS, Trial
 from tests.campaigns.slow.judge import CROWD, SETTLED
-from tests.campaigns.slow.plan import BASE, Plan
+from tests.campaigns.slow.plan import BASE, PASSWORD, Plan
 from tests.docs.zeromq_programs import definitions, pointed_at
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.files import read_whole, write_whole
@@ -29,7 +31,6 @@ from tests.lab.switch import Settings
 APPS = "apps"  # the host of all programs and proxies
 HOLDS = {"blocking": 3, "async": 3, "go": 3, "page": 2, CROWD: 1, SETTLED: 1}  # of each client, throughout
 SETTLED_CLIENTS = 20
-PASSWORD = "secret"
 NORMAL_SPAN_SECONDS = 6.0  # for which the programs go on once they must be back to normal
 WAIT_SECONDS = 90.0  # for what needs no slow node; only ends a trial that hangs
 
@@ -79,10 +80,14 @@ class World:
         if trial.election_timeout_ms:
             flags.append(f"--election-timeout-ms={trial.election_timeout_ms}")
         hosts, status = [lab.hosts[name] for name in NODES[: trial.nodes]], directory / "status.json"
-        program = "tests.lab.ailing_node"
-        self._nodes = Nodes(
-            hosts, directory, status, has_names=False, program=program, python=self._python, flags=flags
-        )
+        options: dict[str, Any] = {"program": "tests.lab.ailing_node", "python": self._python, "flags": flags}
+        self._with_keys: list[str] = []  # the words before a client's command
+        if trial.is_encrypted:
+            keys, options["keys"] = ClusterKeys(new_pair()), directory / "cluster.key"
+            write_cluster_keys(options["keys"], keys)
+            write_client_keys(directory / "root.key", keys.root_client())
+            self._with_keys = ["env", f"ASSENT_KEYS={directory / 'root.key'}"]
+        self._nodes = Nodes(hosts, directory, status, has_names=False, **options)
         self._endpoints = list(self._nodes.endpoints.values())
         places = [(self._nodes.endpoints[each.name], f"tcp://{each.address}:{WATCH_PORT}") for each in hosts]
         (directory / "page.py").write_text(pointed_at(places, definitions(product.tree / "docs/zeromq.md")))
@@ -99,6 +104,8 @@ class World:
             node.start()
         self._witness("status")
         self._agree()
+        if trial.has_logins:
+            self._errand("logins")
         slow, lagging = self._choose_nodes()
         if trial.kind == "read":
             self._nodes.by_name[lagging].kill()
@@ -128,7 +135,8 @@ class World:
     # ---- processes
 
     def _start(self, host: str, name: str, *words: object) -> Supervised:
-        process = Supervised(self._lab.hosts[host], list(map(str, words)), self._directory / f"{name}.log")
+        command = [*self._with_keys, *map(str, words)]
+        process = Supervised(self._lab.hosts[host], command, self._directory / f"{name}.log")
         process.start()
         return process
 
@@ -159,7 +167,7 @@ class World:
         known = name, kind, trial.seed, list(endpoints), str(self._directory), self._first_revision
         password = PASSWORD if trial.has_logins else ""
         write_whole(path, asdict(Plan(*known, trial.patience_seconds, pause_seconds, clients, password)))
-        if kind in ("go", "logins"):
+        if kind == "go":
             return self._start(APPS, name, self._go, path)
         module = "page_program" if kind == "page" else "own_program"
         return self._start(APPS, name, *self._python, "-m", f"tests.campaigns.slow.{module}", path)
@@ -168,8 +176,6 @@ class World:
         name, endpoints = prefix + kind, self._endpoints
         if kind == "go":
             endpoints = [self._start_proxy(f"{prefix}proxy")]
-            if self._trial.has_logins and not prefix:
-                self._finish(self._run("logins", "logins", endpoints))
         self._programs[name] = self._run(name, kind, endpoints, clients)
         self._holds[name] = HOLDS[kind] * clients
 
