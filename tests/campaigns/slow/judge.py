@@ -109,7 +109,8 @@ def no_recovery(facts: Facts) -> Complaints:
             if seen.called >= facts.recovered:
                 yield program, f"{seen.kind} {facts.when(seen.called)} failed with {call.error}"
         elif seen.kind not in WAITS and seen.returned > max(seen.called, facts.recovered) + NORMAL_SECONDS:
-            yield program, f"{seen.kind} {facts.when(seen.called)} took {seen.returned - seen.called:.1f} s"
+            end = f"took {seen.returned - seen.called:.1f} s" if seen.is_done else "never returned"
+            yield program, f"{seen.kind} {facts.when(seen.called)} {end}"
         elif seen.called >= facts.recovered and seen.is_done:
             served.add(program)
     for name, revision, due, at in _events(facts):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import re
 import signal
 import sys
@@ -186,15 +187,22 @@ class World:
             self._add(kind)
         if trial.crowd:
             self._add(SETTLED, clients=SETTLED_CLIENTS)
+        self._wait_for_holds()
         if trial.arrival == "reconnects":
             self._add(CROWD, clients=trial.crowd)
+            self._wait_for_holds()
+        time.sleep(2)
 
+    def _wait_for_holds(self) -> None:
         def unsettled() -> list[str]:
             held = judge.holds_at(self._round(), time.monotonic())
             return [name for name, wanted in self._holds.items() if held[name] < wanted]
 
-        wait_for(lambda: not unsettled(), lambda: f"the holds of {unsettled()}", seconds=WAIT_SECONDS)
-        time.sleep(2)
+        def are_settled() -> bool:
+            time.sleep(0.5)  # each look reads all notebooks
+            return not unsettled()
+
+        wait_for(are_settled, lambda: f"the holds of {unsettled()}", seconds=WAIT_SECONDS)
 
     def _arrive(self, slow: Sequence[str]) -> None:
         trial = self._trial
@@ -271,6 +279,7 @@ class World:
         done = [call.seen for call in facts.round.calls if call.seen.is_done]
         slowest = max((each.returned - each.called for each in done if each.kind == "put"), default=math.nan)
         summary = f"{len(done)} calls, slowest put {slowest:.1f} s, {facts.elections} elections"
+        summary += f", load {os.getloadavg()[0]:.1f}"
         logs = "".join(each.log.read_text(errors="replace") for each in self._programs.values())
         if pauses := re.findall(r"held up for (\S+) s", logs):
             summary += f"; the machine held up a program for {max(map(float, pauses))} s"
