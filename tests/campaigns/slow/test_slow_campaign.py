@@ -109,4 +109,5 @@ def test_a_short_trial_runs_each_program_and_is_safe(tmp_path):
     assert outcome.safety == []
     found = read_round(tmp_path.glob("*.history"))
     assert {program_of(each.client) for each in found.holds} == set(programs)
-    assert {program_of(each.name) for each in found.watches if each.events()} == set(programs)
+    assert {program_of(each.name) for each in found.watches} == set(programs)
+    assert all(found.heard_out)

@@ -191,18 +191,19 @@ class World:
         if trial.arrival == "reconnects":
             self._add(CROWD, clients=trial.crowd)
             self._wait_for_holds()
-        time.sleep(2)
 
     def _wait_for_holds(self) -> None:
         def unsettled() -> list[str]:
-            held = judge.holds_at(self._round(), time.monotonic())
-            return [name for name, wanted in self._holds.items() if held[name] < wanted]
+            found = self._round()
+            held = judge.holds_at(found, time.monotonic())
+            watches = [each.name for each in found.watches if each.registered is None]
+            return [name for name, wanted in self._holds.items() if held[name] < wanted] + watches
 
         def are_settled() -> bool:
             time.sleep(0.5)  # each look reads all notebooks
             return not unsettled()
 
-        wait_for(are_settled, lambda: f"the holds of {unsettled()}", seconds=WAIT_SECONDS)
+        wait_for(are_settled, lambda: f"{unsettled()} to settle", seconds=WAIT_SECONDS)
 
     def _arrive(self, slow: Sequence[str]) -> None:
         trial = self._trial
