@@ -583,6 +583,7 @@ class Cache(Recipe[Face], Mapping[bytes, bytes], OfOneProcess):
     def _check(self, watch: Any) -> Steps[None]:
         """Asks the cluster for its revision. If the cache has not yet reached the revision of the previous
         check, the node that it watches is lagging, so the watch moves to another node."""
+        self._note_freshness()
         if self._asked is not None:
             watch._leave_node()
         asked_at = monotonic()

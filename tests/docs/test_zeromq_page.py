@@ -19,6 +19,7 @@ from kvstore.testing.ports import free_ports
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment
 from tests.docs.zeromq_programs import MODULE, PAGE, definitions, install_packages, pointed_at
+from tests.harness.balancer import Balancer
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
 
@@ -263,3 +264,20 @@ def test_a_holder_that_loses_its_lease_exits_even_if_it_cannot_log(before):
     )
     assert done.returncode == 1
     assert done.stderr.startswith("cannot renew the lease") if not before else not done.stderr
+
+
+@pytest.mark.full
+@needs_node
+def test_both_programs_reach_a_node_whose_handshake_takes_over_a_second(tmp_path, project):
+    python = definitions(PAGE) + "\nprint(request('put', key='/a', value='1')['ok'])"
+    script = MODULE.read_text() + "console.log((await request('put', { key: '/b', value: '1' })).ok);"
+    with ProcessCluster(tmp_path, 1) as cluster, Balancer(cluster.endpoints) as way:
+        cluster.wait_for_leader()
+        way.delay_seconds, printed = 1.1, []
+        for program, path, code in (
+            (sys.executable, tmp_path / "a.py", python),
+            ("node", project / "a.mjs", script),
+        ):
+            path.write_text(pointed_at([(way.endpoint, way.endpoint)], code))
+            printed.append(subprocess.check_output([program, path], env=environment(cluster), timeout=60))
+    assert printed == [b"True\n", b"true\n"]

@@ -21,6 +21,7 @@ class Balancer:
         self._host = host
         self.targets = list(targets)  # may be replaced at any time
         self.accepted = 0
+        self.delay_seconds = 0.0  # before each part of an answer
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[Any] = set()
         started: Future[int] = Future()
@@ -63,16 +64,20 @@ class Balancer:
             far_reader, far_writer = await asyncio.wait_for(connecting, CONNECT_SECONDS)
             writers.append(far_writer)
             self._writers.update(writers)
-            await asyncio.gather(_pass(reader, far_writer), _pass(far_reader, writer))
+            await asyncio.gather(_pass(reader, far_writer), _pass(far_reader, writer, self))
         for each in writers:
             each.transport.abort()
         self._writers.difference_update(writers)
         self._tasks.discard(asyncio.current_task())
 
 
-async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _pass(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, slow: Balancer | None = None
+) -> None:
     with suppress(OSError):
         while taken := await reader.read(1 << 16):
+            if slow is not None and slow.delay_seconds:
+                await asyncio.sleep(slow.delay_seconds)
             writer.write(taken)
             await writer.drain()
     writer.close()

@@ -16,6 +16,7 @@ from tests.simulator.shapes import SERVICE
 
 HUNG_LEADER, WRONG_MTU = 18, 3  # seeds that draw these among three nodes
 SLOW_DISK, SLOW_DISKS = 4, 56  # seeds that slow the disk of an only node, and all disks of three
+SLOW_WAYS = 20  # a seed in which all nodes of three are 5 s away, and reads go through a relayed link
 PLANTS_SEEDS = HUNG_LEADER, WRONG_MTU, SLOW_DISKS
 
 
@@ -30,6 +31,12 @@ def test_clients_are_served_beside_a_hung_leader():
 def test_a_cluster_with_slow_disks_is_only_slow(seed):
     [outcome] = passed([seed], 0.0, SERVICE)
     assert outcome.counts["slow disks"] and not outcome.counts["terms in a slowness"]
+
+
+@pytest.mark.full
+def test_a_cluster_that_answers_five_seconds_late_is_only_slow():
+    [outcome] = passed([SLOW_WAYS], 0.0, SERVICE)
+    assert outcome.counts["slow ways"]
 
 
 @pytest.mark.full

@@ -202,3 +202,39 @@ def test_watches_are_searched_for_a_stall_only_after_one_may_have_fallen_behind(
         stream.running.cancel()
 
     with_proxy(scenario)
+
+
+def slow_contact(monkeypatch, seconds):
+    """Returns a contact whose last read of the majority took this long."""
+    now, client = [0.0], Mock()
+    monkeypatch.setattr(contact, "monotonic", lambda: now[0])
+
+    async def ask(call, timeout_seconds):
+        now[0] += seconds
+        return Mock(revision=1)
+
+    client.lowlevel.configure_mock(ask=ask, revision=0, timeout_seconds=5.0)
+    client.lowlevel.watches.active.return_value = []
+    made = contact.Contact(client, Mock())
+    asyncio.run(made._timed_revision())
+    return made
+
+
+@pytest.mark.parametrize(("read_seconds", "beats"), [(0.9, 7), (5.0, 17)])
+def test_a_majority_that_answers_slowly_may_be_silent_for_longer(monkeypatch, read_seconds, beats):
+    made, counted = slow_contact(monkeypatch, read_seconds), 0
+    while not made.is_lost:
+        made._beat()
+        counted += 1
+    assert counted == beats
+
+
+@pytest.mark.parametrize(("read_seconds", "waits"), [(0.9, [None, 3.0, 7.0]), (5.0, [17.0, 3.0, 17.0])])
+def test_requests_to_a_slow_cluster_may_take_longer_within_their_deadlines(monkeypatch, read_seconds, waits):
+    made, callers = (
+        slow_contact(monkeypatch, read_seconds),
+        [method.Caller(each) for each in (None, 3.0, 60.0)],
+    )
+    for caller in callers:
+        made.check(caller)
+    assert [caller.wait_seconds for caller in callers] == waits

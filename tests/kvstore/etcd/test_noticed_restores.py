@@ -31,7 +31,8 @@ def noticed_in(beats, monkeypatch) -> int:
 
     monkeypatch.setattr(contact, "monotonic", lambda: now.seconds)
     monkeypatch.setattr(contact, "BEAT_SECONDS", 0)
-    touch = contact.Contact(SimpleNamespace(status=status, lowlevel=SimpleNamespace(ask=ask)), Standby())
+    lowlevel = SimpleNamespace(ask=ask, timeout_seconds=5.0)
+    touch = contact.Contact(SimpleNamespace(status=status, lowlevel=lowlevel), Standby())
     with pytest.raises(EOFError):
         asyncio.run(touch._ask_majority())
     return touch.raised_to

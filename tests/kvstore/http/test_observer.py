@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.client import ClusterMismatch
+from kvstore.client import ClusterMismatch, DeadlineExceeded
 from kvstore.http.observer import FRESH_SECONDS, Observer
 from kvstore.http.rates import KEPT_SECONDS
 from kvstore.http.recent_events import MAX_ENDED
@@ -271,3 +271,23 @@ def test_the_observer_ends_when_only_a_restored_cluster_answers(nodes: FakeNodes
     nodes.statuses = {}
     with pytest.raises(ClusterMismatch):
         run(asyncio.wait_for(observer.run(), 60))
+
+
+def test_nodes_get_more_time_while_the_first_one_is_slow(nodes: FakeNodes) -> None:
+    quick, observer = nodes.status, observer_of(nodes)
+
+    async def slow(endpoint: str, *, timeout_seconds: float) -> Any:
+        nodes.now += min(timeout_seconds, 3.0)
+        if timeout_seconds < 3.0:
+            raise DeadlineExceeded("")
+        return await quick(endpoint, timeout_seconds=timeout_seconds)
+
+    async def look() -> None:
+        listening = asyncio.create_task(observer._listen())
+        await asyncio.sleep(0)
+        await observer._look()
+        listening.cancel()
+
+    nodes.status = slow
+    run(look())
+    assert [node.answer_seconds is not None for node in observer.nodes] == [True] * 3

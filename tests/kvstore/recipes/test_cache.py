@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 
 import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, ClusterMismatch, Operation
 from kvstore.recipes import Cache, Changed, cache
+from tests.harness.balancer import Balancer
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.client.forked_child import told_by_child
@@ -175,6 +177,18 @@ def test_its_age_tells_of_an_outage(face, cluster, writer, monkeypatch):
         for name in cluster.nodes:
             cluster.revive(name)
         wait_for(lambda: following.age_seconds() < 0.2)
+
+
+def test_an_answer_after_its_deadline_makes_it_young(face, cluster, writer, monkeypatch):
+    monkeypatch.setattr(cache, "CHECK_SECONDS", 0.02)
+    monkeypatch.setattr(cache, "ANSWER_SECONDS", 0.02)
+    with Balancer(cluster.endpoints[:1]) as way:
+        client = face.client(endpoints=[way.endpoint])
+        with started(face, "/app", client=client) as following:
+            way.delay_seconds = 0.1
+            slow_since = time.monotonic()
+            wait_for(lambda: following._fresh_at > slow_since)
+            assert client._engine.core.counters["late_replies"]
 
 
 def test_wait_for_a_name_or_a_condition(face, writer):

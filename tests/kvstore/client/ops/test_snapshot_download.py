@@ -392,3 +392,15 @@ def test_a_last_attempt_without_time_does_not_hide_a_lack_of_room() -> None:
     now = 1.0
     with pytest.raises(SnapshotGone, match="no room"):
         steps.throw(DeadlineExceeded("late"))
+
+
+def test_nodes_that_all_answer_late_get_more_time() -> None:
+    class SlowNodes(Nodes):
+        def ask(self, one: Begin) -> Callable[[], Any]:
+            self.fault = lambda *_: DeadlineExceeded("") if one.timeout_seconds < 3.0 else None
+            return super().ask(one)
+
+    nodes, sink = SlowNodes(), io.BytesIO()
+    steps = save_steps((A, B), sink.write, timeout_seconds=15.0, now=lambda: nodes.seconds, on_progress=None)
+    assert nodes.run(steps).revision == 6
+    assert [endpoint for endpoint, _ in nodes.asked[:3]] == [A, B, A]

@@ -1,0 +1,171 @@
+"""A node that answers late still serves its clients, and a dead one is still left."""
+
+from __future__ import annotations
+
+from kvstore.client import State
+from kvstore.client.engine.timeouts import DEAD_SECONDS
+from kvstore.client.engine.watches import Phase
+from kvstore.protocol import OK, READ, STALE_READ, STATUS, WATCH_SILENCE_SECONDS
+from tests.kvstore.client.fake_wire import Desk
+from tests.kvstore.watch.watch_desk import WatchDesk
+
+NOT_FOUND = [OK, 2, 0, False, []]
+
+
+def given_up(seconds=25.0):
+    """Returns a desk whose only node has been silent for too long, the put that waits, and its frame."""
+    desk = Desk("a").started()
+    call = desk.put(seconds=seconds)
+    desk.flush()
+    sent = desk.take_one()
+    desk.pass_time(DEAD_SECONDS + 0.5)
+    assert desk.connection("a") != sent.connection and desk.state() is State.SUSPENDED
+    return desk, call, sent
+
+
+def test_an_answer_counts_although_its_connection_was_given_up():
+    desk, call, sent = given_up()
+    desk.reply(sent, [OK, 3, None])
+    assert call.done and call.error is None
+    assert list(desk.wire.endpoints) == [sent.connection], "the new handshake has ended"
+    assert desk.state() is State.CONNECTED
+
+
+def test_a_call_is_not_sent_again_when_its_connection_returns():
+    desk, call, sent = given_up()
+    probe = next(each for each in reversed(desk.take(STATUS)) if each.connection == sent.connection)
+    desk.reply(probe, [OK, desk.status("a")])
+    assert desk.take() == [] and not call.done
+    desk.reply(sent, [OK, 3, None])
+    assert call.done and call.error is None
+
+
+def test_the_old_connection_is_closed_if_the_new_one_answers_first():
+    desk, _, sent = given_up()
+    desk.join("a")
+    assert list(desk.wire.endpoints) == [desk.connection("a")] != [sent.connection]
+    assert desk.take_one().bodies == sent.bodies
+
+
+def test_the_old_connection_is_closed_once_another_node_leads():
+    desk = Desk().started()
+    desk.put(seconds=25.0)
+    desk.flush()
+    sent = desk.take_one()
+    desk.pass_time(DEAD_SECONDS + 0.5)
+    desk.term, desk.leader = 2, "b"
+    desk.join("b")
+    assert sent.connection not in desk.wire.endpoints
+    assert desk.name_of(desk.take_one()) == "b"
+
+
+def test_a_closed_client_leaves_no_old_connection_open():
+    desk, _, _ = given_up()
+    desk.core.close()
+    assert desk.wire.endpoints == {}
+
+
+def test_a_renewal_counts_that_expired_while_its_connection_was_given_up():
+    desk, call, sent = given_up(seconds=DEAD_SECONDS + 1)
+    late = []
+    call.on_late = late.append
+    desk.pass_time(1.0)
+    assert call.error is not None
+    desk.reply(sent, [OK, 3, None])
+    assert len(late) == 1
+
+
+def test_a_handshake_counts_however_often_it_was_begun_anew():
+    desk = Desk("a")
+    desk.get(seconds=60.0)
+    desk.flush()
+    first = desk.connection("a")
+    desk.pass_time(15.0)
+    assert desk.core.counters["redials"] == 3 and len(desk.wire.endpoints) == 2
+    desk.core.on_connected(first, desk.now)
+    desk.greet("a")
+    assert desk.take_one().connection == first
+    assert list(desk.wire.endpoints) == [first]
+
+
+def near_a_follower():
+    """Returns a desk that reads at the follower a, and is also connected to the leader b."""
+    desk = Desk()
+    desk.leader, desk.core.links.reads_near = "b", True
+    desk.put()
+    desk.flush()
+    desk.join("a")
+    desk.join("b")
+    desk.reply(desk.take_one(), [OK, 1, 7])
+    desk.reply(desk.take_one(), [OK, 2, None])
+    return desk
+
+
+def test_the_answer_of_a_slow_follower_counts_although_the_leader_was_asked_meanwhile():
+    desk = near_a_follower()
+    call = desk.get()
+    desk.flush()
+    desk.pass_time(1.7)
+    first, second = desk.take(READ)
+    assert (desk.name_of(first), desk.name_of(second)) == ("a", "b")
+    desk.reply(first, NOT_FOUND)
+    assert call.done and call.error is None
+    desk.reply(second, NOT_FOUND)
+    assert desk.finished.count(call) == 1 and desk.core.outstanding == 0
+
+
+def test_a_local_read_is_sent_to_a_slow_node_once():
+    desk = near_a_follower()
+    desk.get(is_local=True)
+    desk.flush()
+    desk.pass_time(2.0)
+    assert len(desk.take(STALE_READ)) == 1
+
+
+def test_an_answer_that_nobody_was_reading_does_not_make_its_node_slow():
+    """A blocking client reads nothing between its calls."""
+    desk = Desk().started()
+    [link, *_] = desk.core.links.all
+    desk.core.links.probe(link, desk.now)
+    desk.now += 4.0
+    desk.greet("a")
+    assert link.lag_seconds(desk.now) == 0.0
+
+
+def stall(desk, seconds):
+    """Time passes for the client, and no node sends anything."""
+    for _ in range(round(seconds / 0.05)):
+        desk.now += 0.05
+        desk.watches.on_time(desk.now)
+        desk.core.on_time(desk.now)
+
+
+def test_a_watch_stays_while_all_nodes_stall():
+    desk = WatchDesk()
+    watch = desk.established()
+    subscriber = watch.subscriber
+    stall(desk, 5.0)
+    desk.run(1.0)
+    revision = desk.store("/after")
+    assert desk.revisions(watch) == [revision]
+    assert watch.subscriber is subscriber and desk.core.counters["watch_moves"] == 0
+
+
+def test_a_watch_leaves_a_silent_node_at_once_if_another_one_is_quick():
+    desk = WatchDesk()
+    watch = desk.established()
+    desk.mute = {"a"}
+    desk.run(WATCH_SILENCE_SECONDS + 0.3)
+    assert desk.place_of(watch) != "a" and watch.phase is Phase.STREAMING
+
+
+def test_a_client_that_only_watches_replaces_a_dead_connection():
+    desk = WatchDesk("a")
+    watch = desk.established()
+    dead, desk.known = {desk.connection("a"), watch.subscriber.connection}, {}
+    stall(desk, 5.0)
+    desk.wire.sent = [sent for sent in desk.wire.sent if sent.connection not in dead]
+    desk.run(1.0)
+    revision = desk.store("/after")
+    assert desk.revisions(watch) == [revision]
+    assert not dead & desk.wire.endpoints.keys()
