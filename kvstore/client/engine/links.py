@@ -358,6 +358,7 @@ class Links:
     def note_probe_answered(self, link: Link, request_id: int, now: float) -> None:
         connection = link.connection
         link.answered_probe_at = max(connection.open_probes[request_id], connection.connected_at or 0.0)
+        link.distance_seconds = min(link.distance_seconds, now - link.answered_probe_at)
         link.note_lag(self.extra_wait.waited_seconds(link.answered_probe_at, now), now)
         connection.end_probes(0, request_id + 1)  # an older answer would be out of date
 
@@ -366,7 +367,12 @@ class Links:
         return self.send(link, protocol.encode_request(CLIENTS, self.take_request_ids(1), 0, [body]))
 
     def may_probe(self, link: Link, now: float) -> bool:
-        return link.connection.connected_at is not None and now >= self._next_probe_at(link)
+        """A node that has fallen behind is probed less often: the probes of a crowd are much of its work."""
+        pause_seconds = min(
+            timeouts.CROWD_FACTOR * link.backlog_seconds(now), timeouts.MAX_LATE_PROBE_SECONDS
+        )
+        due_at = max(self._next_probe_at(link), link.probed_at + pause_seconds)
+        return link.connection.connected_at is not None and now >= due_at
 
     def _next_probe_at(self, link: Link) -> float:
         if not link.connection.open_probes:
@@ -729,12 +735,10 @@ class Links:
     def ask_around(self, now: float, wait_seconds: float) -> None:
         """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
 
-        Connects to one more, unless two can be asked: a third one would know no more. A node that lags is
-        probed less often, because the probes of a crowd would be much of its work.
+        Connects to one more, unless two can be asked: a third one would know no more.
         """
         if sum(1 for _ in self.ready()) < 2:
             self._open_next(now)
         for link in self.all:
-            late_seconds = min(timeouts.CROWD_FACTOR * link.lag_seconds(now), timeouts.MAX_LATE_PROBE_SECONDS)
-            if now - link.probed_at >= max(wait_seconds, late_seconds) and self.may_probe(link, now):
+            if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
                 self.probe(link, now)
