@@ -15,7 +15,7 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
-from kvstore.client import AssentError, AsyncClient, PermissionDenied
+from kvstore.client import AssentError, AsyncClient, OutcomeUnknown, PermissionDenied
 from kvstore.client.ops.leases import background_renewal_call, keep_alive_call
 from kvstore.client.results import LeasesRenewed
 from kvstore.protocol_codes import MAX_KEEPALIVES
@@ -32,7 +32,7 @@ class Renewals:
     """Owned by the proxy. Its streams bound how many renewals are open."""
 
     def __init__(self, timeout_seconds: Callable[[], float | None] = lambda: None) -> None:
-        """`timeout_seconds` gives the timeout of the next request, or None for that of the client."""
+        """`timeout_seconds` gives the timeout of a request while the cluster is slow, and None otherwise."""
         self._timeout_seconds = timeout_seconds
         self._by_user: dict[int, _OfUser] = {}  # those with a request at the cluster
         self._answered_at: OrderedDict[str, float] = OrderedDict()  # by connection, the oldest first
@@ -92,21 +92,22 @@ class _OfUser:
     def _send(self, batch: _Batch, is_awaited: bool) -> None:
         call = keep_alive_call if is_awaited else background_renewal_call
         if batch := [each for each in batch if not each[1].done()]:  # the others' streams have ended
+            seconds = self._timeout_seconds()
             try:
-                asked = self._client.lowlevel.ask(
-                    call([lease for lease, _ in batch]), self._timeout_seconds()
-                )
+                asked = self._client.lowlevel.ask(call([lease for lease, _ in batch]), seconds)
             except AssentError as error:
                 (asked := self._loop.create_future()).set_exception(error)
             self._asked += 1
-            asked.add_done_callback(partial(self._on_answer, batch))
+            asked.add_done_callback(partial(self._on_answer, batch, seconds))
 
-    def _on_answer(self, batch: _Batch, asked: asyncio.Future[LeasesRenewed]) -> None:
+    def _on_answer(self, batch: _Batch, seconds: float | None, asked: asyncio.Future[LeasesRenewed]) -> None:
         self._asked -= 1
         error = asked.exception()
         if isinstance(error, PermissionDenied) and len(batch) > 1:  # one lease of another user refuses all
             for each in batch:
                 self._send([each], is_awaited=True)
+        elif isinstance(error, OutcomeUnknown) and seconds is None and self._timeout_seconds() is not None:
+            self._send(batch, is_awaited=True)  # the cluster has turned out to be slow, and not gone
         else:
             for position, (_, renewed) in enumerate(batch):
                 if renewed.done():

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvstore import protocol
+from kvstore.errors import OutcomeUnknown
 from kvstore.etcd import contact, method
 from kvstore.etcd.errors import NO_LEADER
 from kvstore.etcd.proto.messages import (
@@ -20,6 +21,7 @@ from kvstore.etcd.proto.messages import (
     RangeRequest,
     UnlockRequest,
 )
+from kvstore.etcd.renewals import Renewals
 from kvstore.etcd.services import lock
 from tests.harness.waiting import until
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
@@ -238,3 +240,22 @@ def test_requests_to_a_slow_cluster_may_take_longer_within_their_deadlines(monke
     for caller in callers:
         made.check(caller)
     assert [caller.wait_seconds for caller in callers] == waits
+
+
+@pytest.mark.parametrize(("slow_seconds", "timeouts"), [(None, [None]), (17.0, [None, 17.0])])
+def test_a_late_renewal_gets_one_more_attempt_if_the_cluster_has_turned_out_to_be_slow(
+    slow_seconds, timeouts
+):
+    asked = []
+
+    def ask(call, timeout_seconds):
+        asked.append(timeout_seconds)
+        (answer := asyncio.get_running_loop().create_future()).set_exception(OutcomeUnknown("too late"))
+        return answer
+
+    async def renew():
+        await Renewals(lambda: slow_seconds if asked else None).renew(7, 0, Mock(lowlevel=Mock(ask=ask)))
+
+    with pytest.raises(OutcomeUnknown):
+        asyncio.run(renew())
+    assert asked == timeouts
