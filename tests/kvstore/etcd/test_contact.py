@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvstore import protocol
+from kvstore.errors import OutcomeUnknown
 from kvstore.etcd import contact, method
 from kvstore.etcd.errors import NO_LEADER
 from kvstore.etcd.proto.messages import (
@@ -20,6 +21,7 @@ from kvstore.etcd.proto.messages import (
     RangeRequest,
     UnlockRequest,
 )
+from kvstore.etcd.renewals import Renewals
 from kvstore.etcd.services import lock
 from tests.harness.waiting import until
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
@@ -202,3 +204,58 @@ def test_watches_are_searched_for_a_stall_only_after_one_may_have_fallen_behind(
         stream.running.cancel()
 
     with_proxy(scenario)
+
+
+def slow_contact(monkeypatch, seconds):
+    """Returns a contact whose last read of the majority took this long."""
+    now, client = [0.0], Mock()
+    monkeypatch.setattr(contact, "monotonic", lambda: now[0])
+
+    async def ask(call, timeout_seconds):
+        now[0] += seconds
+        return Mock(revision=1)
+
+    client.lowlevel.configure_mock(ask=ask, revision=0, timeout_seconds=5.0)
+    client.lowlevel.watches.active.return_value = []
+    made = contact.Contact(client, Mock())
+    asyncio.run(made._timed_revision())
+    return made
+
+
+@pytest.mark.parametrize(("read_seconds", "beats"), [(0.9, 7), (5.0, 17)])
+def test_a_majority_that_answers_slowly_may_be_silent_for_longer(monkeypatch, read_seconds, beats):
+    made, counted = slow_contact(monkeypatch, read_seconds), 0
+    while not made.is_lost:
+        made._beat()
+        counted += 1
+    assert counted == beats
+
+
+@pytest.mark.parametrize(("read_seconds", "waits"), [(0.9, [None, 3.0, 7.0]), (5.0, [17.0, 3.0, 17.0])])
+def test_requests_to_a_slow_cluster_may_take_longer_within_their_deadlines(monkeypatch, read_seconds, waits):
+    made, callers = (
+        slow_contact(monkeypatch, read_seconds),
+        [method.Caller(each) for each in (None, 3.0, 60.0)],
+    )
+    for caller in callers:
+        made.check(caller)
+    assert [caller.wait_seconds for caller in callers] == waits
+
+
+@pytest.mark.parametrize(("slow_seconds", "timeouts"), [(None, [None]), (17.0, [None, 17.0])])
+def test_a_late_renewal_gets_one_more_attempt_if_the_cluster_has_turned_out_to_be_slow(
+    slow_seconds, timeouts
+):
+    asked = []
+
+    def ask(call, timeout_seconds):
+        asked.append(timeout_seconds)
+        (answer := asyncio.get_running_loop().create_future()).set_exception(OutcomeUnknown("too late"))
+        return answer
+
+    async def renew():
+        await Renewals(lambda: slow_seconds if asked else None).renew(7, 0, Mock(lowlevel=Mock(ask=ask)))
+
+    with pytest.raises(OutcomeUnknown):
+        asyncio.run(renew())
+    assert asked == timeouts
