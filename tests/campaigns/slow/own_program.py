@@ -21,7 +21,7 @@ import psutil
 
 from kvstore.recipes import Queue
 from tests.campaigns.slow.judge import CROWD, SETTLED
-from tests.campaigns.slow.plan import BASE, Plan
+from tests.campaigns.slow.plan import BASE, LOOK_SECONDS, Plan, log_if_late
 from tests.lab.faces import AsyncFace, BlockingFace, Face
 from tests.lab.workers import Follower, Holder, Owner, Room, Worker, Writer
 
@@ -141,8 +141,16 @@ async def work(worker: Worker, room: Room) -> None:
         room.notebook.begin("defect", what=f"{worker.name}: {traceback.format_exc()}")
 
 
+async def watch_own_loop() -> None:
+    while True:
+        due = time.monotonic() + LOOK_SECONDS
+        await asyncio.sleep(LOOK_SECONDS)
+        log_if_late(due)
+
+
 async def main(plan: Plan) -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, break_connections)
+    watching = asyncio.create_task(watch_own_loop())
     patience, pool = plan.patience_seconds, ThreadPoolExecutor(32)
     room = Room(plan.notebook(), BASE.encode(), plan.first_revision, plan.pause_seconds, [patience], math.inf)
     usual = [Writer, Holder, LeaseKeeper, LockKeeper, JobKeeper, JobWorker, Follower, Follower]
@@ -167,7 +175,7 @@ async def main(plan: Plan) -> None:
     room.last_revision = await asyncio.to_thread(plan.wait_for_order, "last_revision")
     await asyncio.gather(*followers)
     plan.answer("heard")
-    await asyncio.Event().wait()
+    await watching
 
 
 if __name__ == "__main__":

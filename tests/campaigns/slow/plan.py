@@ -16,6 +16,12 @@ LOOK_SECONDS = 0.2
 LATE_SECONDS = 1.0
 
 
+def log_if_late(due: float) -> None:
+    """A program that gets too little processor time can miss the promise, however good the nodes are."""
+    if (late := time.monotonic() - due) > LATE_SECONDS:
+        print(f"held up for {late:.1f} s", flush=True)
+
+
 @dataclass(frozen=True, slots=True)
 class Plan:
     name: str
@@ -37,12 +43,11 @@ class Plan:
         return Notebook(Path(self.directory, f"0001-{self.name}.history"))
 
     def wait_for_order(self, name: str) -> int:
-        """Returns the order's value. Logs if this process is held up, since the machine is then to blame."""
+        """Returns the order's value."""
         while name not in (orders := read_whole(Path(self.directory, "orders.json"))):
             before = time.monotonic()
             time.sleep(LOOK_SECONDS)
-            if (late := time.monotonic() - before - LOOK_SECONDS) > LATE_SECONDS:
-                print(f"held up for {late:.1f} s", flush=True)
+            log_if_late(before + LOOK_SECONDS)
         return int(orders[name])
 
     def answer(self, done: str) -> None:

@@ -68,6 +68,7 @@ def play(trial: Trial, product: Product, directory: Path) -> Outcome:
         except WaitedInVain as error:
             world.outcome.safety.append(f"[the trial ends] {error}")
         world.note_ends()
+        world.note_load()
     return world.outcome
 
 
@@ -97,7 +98,7 @@ class World:
         self._programs: dict[str, Supervised] = {}
         self._holds: dict[str, int] = {}
         self._first_revision = 0
-        self.outcome = Outcome("", [], [])
+        self.outcome = Outcome("not finished", [], [])
 
     def play(self) -> None:
         trial = self._trial
@@ -279,12 +280,13 @@ class World:
     def _summary(self, facts: judge.Facts) -> str:
         done = [call.seen for call in facts.round.calls if call.seen.is_done]
         slowest = max((each.returned - each.called for each in done if each.kind == "put"), default=math.nan)
-        summary = f"{len(done)} calls, slowest put {slowest:.1f} s, {facts.elections} elections"
-        summary += f", load {os.getloadavg()[0]:.1f}"
-        logs = "".join(each.log.read_text(errors="replace") for each in self._programs.values())
-        if pauses := re.findall(r"held up for (\S+) s", logs):
-            summary += f"; the machine held up a program for {max(map(float, pauses))} s"
-        return summary
+        return f"{len(done)} calls, slowest put {slowest:.1f} s, {facts.elections} elections"
+
+    def note_load(self) -> None:
+        self.outcome.summary += f"; load {os.getloadavg()[0]:.1f}"
+        for name, program in self._programs.items():
+            if pauses := re.findall(r"held up for (\S+) s", program.log.read_text(errors="replace")):
+                self.outcome.summary += f", {name} held up for {max(map(float, pauses))} s"
 
     def _judge_safety(self, heard_revision: int) -> None:
         for program in self._programs.values():
