@@ -31,11 +31,11 @@ from actors.transport import PEER_PORT, Transport
 
 # A longer turn endangers heartbeats, and is logged.
 SLOW_TURN_SECONDS = 0.2
-# After a longer turn the process was stopped or starved, and the kernel may hold frames that the I/O thread
-# has not read.
+# A turn longer than this means that the process was stopped or starved. The kernel may then hold frames that
+# the I/O thread has not read.
 STALL_SECONDS = 0.1
-# A turn that leaves peers' frames unread does not call the deadlines of `runs_last` actors: they would decide
-# without what those frames say. A flood of frames must not silence them for more turns than this.
+# A turn that leaves peers' frames unread postpones the deadlines of `runs_last` actors, which would otherwise
+# decide without those frames. A flood of frames may postpone them for at most this many turns.
 MAX_TURNS_HELD = 4
 # Messages to a peer are joined into frames up to this size. A heartbeat that is sent a moment later waits for
 # the rest of one frame at most, and the receiver hears from this node after each frame.
@@ -44,7 +44,8 @@ JOINED_FRAME_BYTES = 1 << 20
 STOPPING_TURN_SECONDS = 0.005
 # The sender of posted messages. No actor has this name, so they cannot be answered.
 OUTSIDE = ""
-# The frame of a message that is handed over without a copy. Every other frame has a version.
+# The placeholder frame for a message that is passed by reference. Every real frame has a version, so none is
+# empty.
 _HANDED_OVER = b""
 
 
@@ -59,8 +60,8 @@ class _Cell:
     def __init__(self, actor: Actor) -> None:
         self.actor = actor
         self.incoming: list[tuple[Address, object]] = []  # received by the system, and not yet by the actor
-        self.is_stirred = False  # it has messages, or its deadline is due
-        self.has_run = False  # in this turn, and its `on_turn_end` was not called yet
+        self.is_stirred = False  # the actor must run: it has messages, or its deadline is due
+        self.has_run = False  # the actor ran in this turn, and its `on_turn_end` is still to come
 
 
 _is_stirred = attrgetter("is_stirred")
@@ -94,7 +95,7 @@ class System:
         assert 0 <= (cluster_id or 0) < 2**64, f"cluster id {cluster_id} is out of range"
         self.node = node
         self.incarnation = secrets.randbits(63) if incarnation is None else incarnation
-        # Actors call these through their base class, and get there without a detour.
+        # Actors call these through their base class. Binding them here saves a call.
         self.now = clock.now
         self.send_frame = transport.send_frame
         self.publish = transport.publish
@@ -103,7 +104,7 @@ class System:
         self._reconnect = _optional(transport, "reconnect")
         self.counters = Counters(clock)
         self.turn_seconds = Histogram()  # the work of each turn, without the wait before it
-        # Frames to and from each present peer, without their headers.
+        # The bytes of frames to and from each current peer, without their headers.
         self.sent_bytes: dict[str, int] = {}
         self.received_bytes: dict[str, int] = {}
         self._transport = transport
@@ -111,8 +112,8 @@ class System:
         self._encode_local: Encode = codec.encode_local
         self._encode_remote: Encode = codec.encode_remote
         self._cells: list[_Cell] = []  # in the order in which they run
-        self._rounds: list[_Cell] = []  # the same list twice: a turn goes through it once
-        self._turn_enders: list[_Cell] = []  # those that have an `on_turn_end`
+        self._rounds: list[_Cell] = []  # `_cells` twice over, since a turn makes two passes
+        self._turn_enders: list[_Cell] = []  # the actors that override `on_turn_end` or `settle`
         self._by_name: dict[str, _Cell] = {}
         self._own: dict[Address, _Cell] = {}
         # Actors with a `receive`. A message to any other actor is dropped if a peer sent it. Otherwise it is
@@ -124,8 +125,8 @@ class System:
         # Messages that were handed over, by sender and receiver. For each, an empty frame is in the mailbox.
         self._handed_over: defaultdict[tuple[str, str], deque[object]] = defaultdict(deque)
         self._peers: dict[str, str] = {}  # node to endpoint
-        self._unreached: set[str] = set()  # the peers without a connection, as far as actors were told
-        self._called: set[str] = set()  # endpoints with a connection for calls
+        self._unreached: set[str] = set()  # the peers that are not connected, as last reported to the actors
+        self._called: set[str] = set()  # the endpoints to which call() has opened a connection
         self._muted: frozenset[str] = frozenset()
         self._labeller: _Cell | None = None
         self._owner: int | None = None  # the thread that runs the loop
@@ -133,11 +134,11 @@ class System:
         self._grace_seconds = 0.0
         self._outside = Address(node, OUTSIDE)
         self._posted: deque[tuple[str, object]] = deque()  # (actor, message); any thread appends
-        self._post_announced = False  # the loop was woken for them, and has not received them yet
+        self._post_announced = False  # the loop was woken for posted messages, and has not taken them yet
         self._turns_held = 0
         self._stalled = False
         self._longest_turn_seconds = 0.0
-        self._judged_from_seconds = 0.0  # a shorter turn is neither slow nor the longest
+        self._judged_from_seconds = 0.0  # a turn shorter than this is neither slow nor a new maximum
         transport.attach(node, self.counters)
 
     # Putting a node together.
@@ -153,7 +154,8 @@ class System:
         if type(actor).on_turn_end is not Actor.on_turn_end or type(actor).settle is not Actor.settle:
             self._turn_enders.append(cell)
         self._cells.append(cell)
-        self._cells.sort(key=lambda each: each.actor.runs_last)  # stable
+        # The sort is stable, so the rest keep their order.
+        self._cells.sort(key=lambda each: each.actor.runs_last)
         self._rounds = self._cells * 2
         self._transport.open_mailbox(actor.name)
 
@@ -196,7 +198,7 @@ class System:
             self._prefixes.forget(node)
 
     def mute(self, nodes: Iterable[str]) -> None:
-        """Drop messages for these nodes, and for no others, without counting them as lost."""
+        """Replace the set of muted nodes. Messages to them are dropped, and not counted as lost."""
         self._muted = frozenset(nodes)
 
     def label_frames(
@@ -211,8 +213,8 @@ class System:
     def call(self, actor: Actor, endpoint: str, message: object) -> None:
         """Send to the actor of the same name on whichever node listens at `endpoint`, of whichever cluster.
 
-        The connection is made at the first call, and stays until `hang_up`. Without one, the message is
-        dropped. Raises EndpointUnusable.
+        The connection is made at the first call, and stays until `hang_up`. While it is not established, the
+        message is dropped. Raises EndpointUnusable.
         """
         link = ANYBODY + endpoint
         if endpoint not in self._called:
@@ -232,7 +234,7 @@ class System:
         return self._filter.storage_of(node)
 
     def refused_storage_of(self, node: str) -> int:
-        """Returns the storage id with which a node of a peer's name is refused now; 0 if none is."""
+        """Returns the wrong storage id for which frames under this peer's name are being refused, or 0."""
         return self._filter.refused_storage_of(node, self.now())
 
     def reaches(self, node: str) -> bool:
@@ -284,7 +286,7 @@ class System:
         while self.now() - began_at < self._grace_seconds:
             waiting = [cell for cell in self._cells if not cell.actor.may_stop()]
             for cell in self._cells:
-                self.flush(cell.actor)  # it may have to send something before it can stop
+                self.flush(cell.actor)  # an actor may have to send something before it can stop
             if not waiting:
                 return
             self.turn(STOPPING_TURN_SECONDS)
@@ -336,13 +338,13 @@ class System:
                 held = self._holds_deadlines()
             else:
                 self._turns_held = 0
-        if self._post_announced:  # a message that is not announced yet will wake the next turn
+        if self._post_announced:  # a message that was posted but not yet announced will wake the next turn
             self._receive_posted()
         if transport.ready_ports:
             self._receive_ports()
         self._run_actors(started_at, held)
         if transport.peer_changes and PEER_PORT not in transport.ready_ports:
-            self._tell_of_peers()  # after everything that they had sent
+            self._tell_of_peers()  # report a lost peer only after all its frames were delivered
         seconds = self.now() - started_at
         self.turn_seconds.observe(seconds)
         if seconds > self._judged_from_seconds:
@@ -391,7 +393,7 @@ class System:
 
     def hand_over(self, sender: Actor, name: str, message: object) -> None:
         """Send the object itself to an actor of this process, after all that was sent to it before."""
-        if name not in self._hearing:  # it is in another process, which gets a copy
+        if name not in self._hearing:  # the actor is in another process, so it gets a copy
             sender.send_local(name, message)
             return
         if address_of(self.node, name) in sender._outbox:
@@ -413,7 +415,8 @@ class System:
 
     def _joined(self, frames: Iterable[bytes]) -> Iterator[bytes]:
         """Join encoded messages into one frame, or into several if they are large or very many."""
-        most_bytes = min(JOINED_FRAME_BYTES, self._transport.limits.peer_frame_bytes) - 16  # with its head
+        # Leave room for the joined frame's header.
+        most_bytes = min(JOINED_FRAME_BYTES, self._transport.limits.peer_frame_bytes) - 16
         waiting: list[bytes] = []
         waiting_bytes = 0
         for frame in frames:
@@ -467,7 +470,7 @@ class System:
                 )
                 continue
             source = header.source
-            if source.node in self.received_bytes:  # otherwise it is a stranger
+            if source.node in self.received_bytes:  # otherwise the sender is no configured peer
                 self.received_bytes[source.node] += len(frame)
             if source.node in self._unreached:
                 self._reconnect(source.node)
@@ -516,7 +519,10 @@ class System:
             self.flush(cell.actor)
 
     def _holds_deadlines(self) -> bool:
-        """Tells whether a turn that leaves peers' frames unread holds deadlines back: see MAX_TURNS_HELD."""
+        """Counts a turn that left peers' frames unread. Returns whether it postpones deadlines.
+
+        See MAX_TURNS_HELD.
+        """
         self._turns_held = (self._turns_held + 1) % (MAX_TURNS_HELD + 1)
         return self._turns_held > 0
 
@@ -530,11 +536,11 @@ class System:
                 self.flush(actor)
 
     def _run_actors(self, now: float, held: bool) -> None:
-        """Run each actor that has messages or a deadline; the others, which are most, cost nothing.
+        """Run each actor that has messages or a due deadline. Idle actors cost nothing.
 
         `filter` is lazy, so it finds actors that got messages from those before them. The second round is for
         messages from later actors to earlier ones, which are answers most often: they need not wait for the
-        next look at the sockets. There is no third, so that actors that always write to one another do not
+        next poll of the sockets. There is no third, so that actors that always write to one another do not
         keep peers waiting.
         """
         mail = self._transport.mail
@@ -573,7 +579,7 @@ class System:
             taken_bytes += len(frame)
             if taken_bytes >= transport.limits.drain_bytes:
                 break
-        cell.is_stirred = True  # for what is left
+        cell.is_stirred = True  # the limit was reached, so run the actor again for the remaining mail
 
     def _judge_turn(self, seconds: float) -> None:
         if seconds > STALL_SECONDS:
@@ -592,7 +598,7 @@ class System:
 
 
 def _optional(transport: Transport, method: str) -> Callable[..., None]:
-    """Returns a method that not every transport has, such as those that were written for version 0.1."""
+    """Returns the transport's method, or a no-op if it lacks it, as transports written for 0.1 do."""
     found: Callable[..., None] = getattr(transport, method, lambda *arguments: None)
     return found
 
