@@ -1,8 +1,9 @@
 """Lets a project have its own `actors` or `raft`, although Assent installs packages of these names.
 
-Where there is such a namesake, the name is the project's. Assent's two packages are then loaded as
-`kvstore._actors` and `kvstore._raft`, and the import statements of Assent's own files are led there.
-Without a namesake, nothing here has any effect. Each program loads this file, so it imports little.
+If the project has such a package (a namesake), the name refers to the project's package. Assent's two
+packages are then loaded as `kvstore._actors` and `kvstore._raft`, and the import statements of Assent's own
+files are redirected there. Without a namesake, nothing here has any effect. Each program loads this file, so
+it imports little.
 """
 
 from __future__ import annotations
@@ -23,17 +24,21 @@ _PRIVATE = "kvstore._"
 
 
 def avoid_namesakes(kvstore_file: str) -> None:
-    """Is called by `kvstore`, before any of its modules is loaded."""
+    """Installs the import redirection if a namesake exists.
+
+    `kvstore` calls this before loading its modules.
+    """
     home = os.path.dirname(os.path.dirname(kvstore_file))
-    # A frozen or zipped program has no such files, and has settled its names when it was built.
+    # A frozen or zipped program has no such files, and its names were resolved when it was built.
     if os.path.isfile(os.path.join(home, "raft", "__init__.py")) and any(map(_is_taken, _SHARED_NAMES)):
         sys.meta_path.insert(0, _Finder(home))
 
 
 def give_way(name: str) -> None:
-    """Is called by `actors` and `raft` when they have been loaded. Puts a namesake in their place.
+    """Replaces Assent's package `name` in `sys.modules` by the project's package of that name, if any.
 
-    Python prefers them to a folder without `__init__.py`, and to a project that is installed as editable.
+    `actors` and `raft` call this once they are loaded. Python finds Assent's packages first if the project's
+    is a folder without `__init__.py`, or is installed as editable.
     """
     # A package that is frozen, zipped or copied into a project would take itself for a namesake.
     is_installed = name in _SHARED_NAMES and _is_assents(sys.modules[name].__spec__)
@@ -72,12 +77,12 @@ def _is_assents(spec: ModuleSpec | None) -> bool:
 
 
 def _has_assent(folder: str) -> bool:
-    """Of any version: a clone may be on the path beside an installation."""
+    """Whether `folder` contains Assent, in any version: a clone may be on the path beside an installation."""
     return os.path.isdir(os.path.join(folder, "kvstore", "state_machine"))
 
 
 def _has_code(spec: ModuleSpec) -> bool:
-    """To Python, any folder is a package, also one in which a program keeps its Raft data."""
+    """Whether the package has Python code. Python takes any folder for a package, even a Raft data folder."""
     if spec.origin is not None:
         return True
     walks = map(os.walk, spec.submodule_search_locations or ())
@@ -105,7 +110,7 @@ class _Finder:
 
 
 class _Loader(SourceFileLoader):
-    """Gives a module an `__import__` of its own. It also serves the imports that its functions make later."""
+    """Gives a module its own `__import__`, which also redirects the imports that its functions make later."""
 
     def exec_module(self, module: ModuleType) -> None:
         vars(module)["__builtins__"] = vars(builtins) | {"__import__": _import}
