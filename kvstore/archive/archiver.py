@@ -1,7 +1,7 @@
-"""Copies committed log entries from the nodes into an archive. `keeper.py` adds the bases.
+"""Copies committed log entries from the nodes into an archive. `keeper.py` adds the base backups (bases).
 
-It applies no entry, and holds one log file at most. Its only state is how far the archive is, which it reads
-from the files. So it may be killed at any moment.
+The archiver applies no entry, and holds at most one log file in memory. Its only state is the archive's last
+index, which it reads from the files. So it may be killed at any moment.
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ from kvstore.backup.encryption import WrongKey
 from kvstore.client import ClusterMismatch, NodeStatus
 from kvstore.errors import AssentError, NoLeader, PermissionDenied, Unreachable
 
-LOG_FILE_BYTES: Final = 4 << 20  # and one block more
-FIRST_ENTRIES: Final = 4  # from before the first base
-ATTEMPT_SECONDS: Final = 0.7  # for a node, while there are others to try
+LOG_FILE_BYTES: Final = 4 << 20  # a log file ends with the block that crosses this size
+FIRST_ENTRIES: Final = 4  # entries saved from before a starting point, so that logs can be compared
+ATTEMPT_SECONDS: Final = 0.7  # the timeout for one node, while there are others to try
 TELL_SECONDS: Final = 2.0
-SURE_SECONDS: Final = 30.0  # in less time than this, no nodes are set back and overtake the archive unnoticed
-# Another try, or another node, would meet these again.
+# How long a successful comparison of the logs is trusted. Nodes cannot be rolled back and overtake the
+# archive again in less time.
+SURE_SECONDS: Final = 30.0
+# Errors that a retry, or another node, would not cure.
 LASTING: Final = (WrongArchive, WrongKey, PermissionDenied, ClusterMismatch)
 
 
 class _Draft:
-    """The entries behind `index` on their way into a log file, and the archive's tail once it has them."""
+    """The entries after `index` that will form the next log file, and the archive's tail with them."""
 
     def __init__(self, index: int, tail: Tail) -> None:
         self.first_index, self.last_index, self.tail = index + 1, index, tail
@@ -48,8 +50,11 @@ class _Draft:
 
 
 class Archiver:
-    """Owned by one thread. Other threads read its fields, and the keeper's sets `needed_index`,
-    `based_index`, `listed_index` and `has_met_fork`."""
+    """Follows the cluster's log, and writes it to the archive.
+
+    Owned by one thread. Other threads read its fields, and the keeper's thread sets `needed_index`,
+    `based_index`, `listed_index` and `has_met_fork`.
+    """
 
     def __init__(
         self,
@@ -61,39 +66,45 @@ class Archiver:
         warn: Callable[[str], None],
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Raises ArchiveUnavailable and WrongArchive."""
+        """Reads the archive's state from `storage`. Raises ArchiveUnavailable and WrongArchive."""
         self._feed, self._storage, self._warn, self._now = feed, storage, warn, now
         self._given = list(endpoints)
-        self._endpoints = list(endpoints)  # with those of the other members; the last good one is first
+        # Also gets the other members' endpoints. The last one that worked comes first.
+        self._endpoints = list(endpoints)
         self._timeout_seconds = timeout_seconds
-        self._attempt_seconds = timeout_seconds  # the first answer of a distant node takes long
+        self._attempt_seconds = timeout_seconds  # a distant node's first answer takes long
         catalog = read_catalog(storage)
         self._stored_owner = read_owner(storage)
         if self._stored_owner is None and catalog.last_index:
             raise WrongArchive(
                 f"{storage.address} has backups, but does not say of which cluster. {NEW_ARCHIVE}"
             )
-        self.owner: Owner | None = None  # None until the cluster has been found to be the archive's
-        self.status: NodeStatus | None = None  # the last one of that cluster
-        # Behind the last log file or gap: a base may be ahead, and the entries before it are wanted.
+        self.owner: Owner | None = None  # None until the cluster is verified to be the archive's
+        self.status: NodeStatus | None = None  # the latest status from that cluster
+        # Continue after the last log file or gap. A base may be further ahead, but the entries before it are
+        # still wanted.
         ends = [(log_file.last_index, log_file.mark) for log_file in catalog.log_files[-1:]]
         ends += [(gap.last_index, ends[0][1] if ends else Mark()) for gap in catalog.gaps]
         self.saved_index, self._mark = max(ends or catalog.bases or [(0, Mark())])
-        self.needed_index = self.saved_index  # what is saved is of use once this entry can be restored
+        # The saved entries are useful only once this index can be restored, which needs a base.
+        self.needed_index = self.saved_index
         self.based_index = catalog.restorable_index
-        self._complete_at: float | None = None  # all that was acknowledged before is saved
+        self._complete_at: float | None = None  # all writes acknowledged before this time are saved
         self._tell_at = 0.0
         self._tail, self.has_met_fork = read_tail(storage, catalog), catalog.has_met_fork
         self._last_base = max(catalog.bases, default=None)
-        self._sure_until = 0.0  # for this long, the nodes' log is known to continue the archive
+        self._sure_until = 0.0  # until this time, the nodes' log is trusted to continue the archive
         self._why_disputed = why_disputed(storage, catalog)
-        self.listed_index = 0  # how far any archiver had come at the keeper's last listing
-        # A base must be newer: the log up to here could not be compared. Nor can a base without its log.
+        self.listed_index = 0  # the archive's last index, from any archiver, at the keeper's last listing
+        # The log up to this index could not be compared with the nodes', so a newer base is needed. The same
+        # holds for a base that is ahead of the saved log.
         self.doubted_index = catalog.last_index if catalog.last_index > self.saved_index else 0
 
     def catch_up(self) -> None:
-        """Saves all that was acknowledged before this call. Raises the error of a node, and
-        ArchiveUnavailable."""
+        """Saves all writes that were acknowledged before this call.
+
+        Raises a node's error, or ArchiveUnavailable.
+        """
         began_at = self._now()
         try:
             self._from_any_node()
@@ -112,7 +123,7 @@ class Archiver:
             self.tell()
 
     def tell(self) -> None:
-        """Tells all members how far the archive is: any of them may be asked next."""
+        """Tells all members how far the archive has got, since any of them may be asked for entries next."""
         self._tell_at = self._now() + TELL_SECONDS
         self._feed.tell(self._endpoints, self._saved())
 
@@ -124,12 +135,13 @@ class Archiver:
         while endpoint := next((each for each in self._endpoints if each not in asked), ""):
             asked.add(endpoint)
             try:
-                listed_index = self.listed_index  # first, so that it was committed before the status
+                listed_index = self.listed_index  # read first, so this index was committed before the status
                 self._feed.confirm(endpoint, self._attempt_seconds)
                 status = self._feed.status(endpoint, self._attempt_seconds)
                 named = status.way_to(status.node, endpoint)
                 if endpoint not in (named, status.ways()[status.node]):
-                    # A load balancer may choose another node at any time.
+                    # The endpoint is not the node's own, and a load balancer may switch nodes at any time.
+                    # Use the node's own endpoint.
                     self._endpoints = list(dict.fromkeys([named, *self._endpoints]))
                     continue
                 if not self.saved_index:
@@ -149,11 +161,14 @@ class Archiver:
                 raise
             except AssentError as error:
                 errors.append(error)
-        # A node that was only slow may have the entries. Before they are given up, it gets the whole timeout.
+        # A node that was only slow may still have the entries. So retry with the full timeout before
+        # accepting a gap.
         if ahead is None or (errors and self.saved_index and self._attempt_seconds < self._timeout_seconds):
-            raise min(errors, key=lambda error: isinstance(error, Unreachable))  # an answer says more
+            # Prefer the error of a node that answered.
+            raise min(errors, key=lambda error: isinstance(error, Unreachable))
         catalog = read_catalog(self._storage) if self.saved_index else Catalog({})
-        if catalog.log_files and catalog.log_files[-1].last_index > self.saved_index:  # another archiver's
+        # Another archiver has saved more, so continue from its last file.
+        if catalog.log_files and catalog.log_files[-1].last_index > self.saved_index:
             self._tail, self._sure_until = read_tail(self._storage, catalog), 0.0
             _, self.saved_index, self._mark = catalog.log_files[-1]
             self._from_any_node()
@@ -161,7 +176,7 @@ class Archiver:
             self._skip_to(ahead_endpoint, ahead)
 
     def _drain(self) -> None:
-        """Takes what the nodes have without a majority. It may be the last that they ever give."""
+        """Saves what the nodes have applied although they have no majority, since they may never recover."""
         for endpoint in self._endpoints if self.owner and self.saved_index else ():
             with suppress(AssentError):
                 status = self._feed.status(endpoint, ATTEMPT_SECONDS)
@@ -171,8 +186,10 @@ class Archiver:
                         self._copy(endpoint, status)
 
     def _hold_present(self, endpoint: str, status: NodeStatus) -> None:
-        """The archive may have to go on from here. The node hears that before any slow call to the
-        storage."""
+        """Asks the node to keep its log from its applied index on, where the archive may have to resume.
+
+        This is sent before any slow call to the storage, during which the node could compact its log.
+        """
         self._feed.tell([endpoint], Saved(status.applied_index, 0))
 
     def _check_owner(self, status: NodeStatus) -> None:
@@ -184,11 +201,14 @@ class Archiver:
         self._stored_owner = found
 
     def _check_log(self, endpoint: str, status: NodeStatus) -> None:
-        """Refuses nodes whose log is not the archive's. The archive remembers that, because they will soon
-        have compacted the entries that show it."""
+        """Raises if the nodes' log has diverged from the archive's.
+
+        The archive records the refusal in a file, because the nodes will soon compact the entries that prove
+        it.
+        """
         if self._why_disputed:
             raise WrongArchive(self._why_disputed)
-        has_met_fork = self.has_met_fork  # first, so that the comparison knows of it
+        has_met_fork = self.has_met_fork  # read first, so only a flag that the comparison saw is cleared
         if why := self._why_forked(endpoint, status):
             with suppress(ArchiveUnavailable):
                 self._storage.write(FORKED_NAME, b"")
@@ -201,7 +221,11 @@ class Archiver:
         self.status, self.owner = status, self._stored_owner
 
     def _check_listed(self, endpoint: str, status: NodeStatus, listed_index: int) -> None:
-        """Notices the archiver of a copy that is ahead, whose files overlap with none of these nodes yet."""
+        """Raises if another archiver has saved entries beyond these nodes' log.
+
+        That happens if it runs on a copy of the cluster that is ahead, whose files do not overlap with this
+        archiver's yet.
+        """
         if status.applied_index < listed_index:
             self._feed.confirm(endpoint, self._attempt_seconds)  # the node may have restarted
             if self._feed.status(endpoint, self._attempt_seconds).applied_index >= listed_index:
@@ -218,7 +242,7 @@ class Archiver:
         index = max(self.saved_index, base.log_index if base else 0)
         revision = max(self._mark.revision, base.mark.revision if base else 0)
         if status.applied_index < index or status.revision < revision:
-            # The node may have restarted after it confirmed that it is up to date.
+            # Ask again, since the node may have restarted after it confirmed that it is up to date.
             self._feed.confirm(endpoint, self._attempt_seconds)
             now = self._feed.status(endpoint, self._attempt_seconds)
             if now.applied_index < index or now.revision < revision:
@@ -244,7 +268,10 @@ class Archiver:
         return f"their entries up to log index {self.saved_index} differ" if is_same is False else ""
 
     def _compare(self, endpoint: str, first_index: int) -> bool | None:
-        """Whether the node has the saved entries from `first_index` on. None: one side lacks them."""
+        """Whether the node's entries from `first_index` on equal the saved ones.
+
+        None if a side lacks them.
+        """
         if not self._tail.first_index <= first_index <= self._tail.last_index == self.saved_index:
             return None
         while first_index <= self.saved_index:
@@ -257,7 +284,10 @@ class Archiver:
         return True
 
     def _copy(self, endpoint: str, status: NodeStatus) -> bool:
-        """Saves the entries that the node had applied at `status`. False: it has compacted the next one."""
+        """Saves the entries that the node had applied at `status`.
+
+        Returns False if the node has already compacted the next entry that is needed.
+        """
         while self.saved_index < status.applied_index:
             draft = _Draft(self.saved_index, self._tail)
             try:
@@ -268,7 +298,7 @@ class Archiver:
                         return False
                     draft.add(fetched)
             except AssentError:
-                self._write(draft, status)  # the node may be gone for good
+                self._write(draft, status)  # save what was fetched, since the node may be gone for good
                 raise
             self._write(draft, status)
         return True
@@ -282,7 +312,10 @@ class Archiver:
             self.saved_index, self._mark, self._tail = draft.last_index, mark, draft.tail
 
     def _skip_to(self, endpoint: str, status: NodeStatus) -> None:
-        """Goes on from the present at once. The next base then lies among entries that are saved."""
+        """Skips to the node's applied index, and records any gap.
+
+        The next base then lies within the saved log.
+        """
         mark = Mark(status.revision, status.history_time_ms)
         if self.saved_index:
             known = [base.mark for base in read_catalog(self._storage).bases] + [self._mark]
@@ -293,7 +326,8 @@ class Archiver:
             )
         self.needed_index = self.saved_index = status.applied_index
         self._mark = mark
-        # No restore needs these entries. The next start compares them, also if no other has come by then.
+        # No restore needs these last few entries. They give the next start something to compare with the
+        # nodes' log, even if no other entry has been saved by then.
         draft = _Draft(max(0, self.saved_index - FIRST_ENTRIES), Tail())
         while draft.last_index < self.saved_index:
             fetched = self._feed.fetch(endpoint, draft.last_index + 1, self.saved_index, self._saved())

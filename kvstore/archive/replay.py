@@ -1,7 +1,8 @@
-"""Rebuilds the store of a moment from an archive: restores a base, and applies the entries behind it.
+"""Rebuilds the store at some moment from an archive: restores a base backup, and applies the later entries.
 
-A damaged or missing file is gone around if other files have the same entries. It is named in any case.
-A replay ends where two files disagree, or where a dispute begins, and uses no base that follows that.
+A damaged or missing file is bypassed if other files have the same entries, and is reported in any case. A
+replay ends where two files disagree (a fork), or where an archiver has recorded that the histories diverge (a
+dispute). It uses no base after that point.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import EntryBatch, EntryKind
 from raft.storage import CorruptSnapshot, UnknownFormat
 
-READ_AHEAD: Final = 8  # log files; object storage takes long for each
+READ_AHEAD: Final = 8  # log files that are read in parallel, since object storage has a high latency
 _COMMAND: Final = int(EntryKind.COMMAND)
 _LIST: Final = "`assent snapshot list` shows what can be restored"
 
@@ -46,7 +47,7 @@ _LIST: Final = "`assent snapshot list` shows what can be restored"
 class Rebuilt:
     machine: StoreMachine
     cluster_id: str
-    term: int  # of the last applied entry
+    term: int  # the term of the last applied entry
 
     @property
     def owner(self) -> Owner:
@@ -58,9 +59,9 @@ class Rebuilt:
 
 
 class _OnReaching(AtRevision):
-    """Stops right behind the entry that makes the revision."""
+    """Stops right after the entry that creates the revision."""
 
-    is_within_entry = False  # the entry has made later revisions, too
+    is_within_entry = False  # that entry also created later revisions
 
     def _shortened(self, machine: StoreMachine, body: bytes | None, left: int) -> Bodies:
         if not left:
@@ -77,29 +78,31 @@ class Replay:
     def __init__(
         self, storage: Storage, tell: Callable[[str], None] = lambda _: None, catalog: Catalog | None = None
     ) -> None:
-        """`tell` gets a few words about the progress."""
+        """`tell` is called with short progress messages."""
         self._storage, self._tell = storage, tell
         self.catalog = catalog or read_catalog(storage)
         if not self.catalog.bases:
             raise no_base(storage)
-        self._usable = self.catalog  # listed again when a file is gone, and without the damaged ones
-        self._goal = self.catalog.spans[-1].end.revision  # for the progress
-        self._read: set[str] = set()  # the names of log files
+        # The catalog without damaged files. It is listed again when a file has disappeared.
+        self._usable = self.catalog
+        self._goal = self.catalog.spans[-1].end.revision  # only for progress messages
+        self._read: set[str] = set()  # the names of the log files that were read
         self.damages: dict[str, str] = {}  # what is wrong, by the name of the file
         self._overlaps = Overlaps(storage)
         self._dispute = read_dispute(storage, self.catalog)
-        self._forks: dict[int, str] = {}  # by the index at which one has ended a replay
+        # The reason for each fork that ended a replay, by the last index applied.
+        self._forks: dict[int, str] = {}
 
     def newest(self) -> tuple[Rebuilt, str]:
-        """Returns the last moment that can be restored, and why the archive's later ones cannot."""
+        """Returns the latest store that can be restored, and why later ones cannot ("" if it is the end)."""
         rebuilt = self._run(self.catalog.bases, Stop())
         return rebuilt, self._why_short(rebuilt, self.catalog.known_index)
 
     def settled_at(self, revision: int) -> Rebuilt:
         """Returns the store at `revision`, with the users, quotas and other settings that it had last.
 
-        Renewals of leases and the like go on without a revision. They are left out, so that the result is the
-        same whenever the archive is read.
+        Lease renewals and similar commands create no revision. Those after the last change of a setting are
+        left out, so that the result does not depend on when the archive is read.
         """
         last, bases = self._bases_before(revision)
         span, damages = self._span_of(last), len(self.damages)
@@ -108,19 +111,19 @@ class Replay:
             if rebuilt.machine.revision == revision:
                 index = rebuilt.machine.applied_index if stop.is_within_entry else self._settle(rebuilt, span)
                 if rebuilt.machine.applied_index != index:
-                    del rebuilt  # one store at a time
+                    del rebuilt  # free this store before building the next
                     rebuilt = self._run(bases, AtIndex(index))
                 if len(self.damages) == damages or last in bases:
                     return rebuilt
             del rebuilt
-        return self.at_revision(revision)  # which goes around damage, or says why it cannot
+        return self.at_revision(revision)  # this bypasses the damage, or raises with the reason
 
     def on_reaching(self, revision: int) -> Rebuilt:
-        """Returns the store right behind the write that made `revision`, or as near as the archive has it."""
+        """Returns the store right after the write that created `revision`, or as near as the archive gets."""
         return self._run(self._bases_before(revision)[1], _OnReaching(revision))
 
     def _bases_before(self, revision: int) -> tuple[Base, list[Base]]:
-        """Returns the last base that is not beyond `revision`, and those from which to replay its write."""
+        """Returns the last base at or before `revision`, and the bases from which to replay that revision."""
         earlier = [base for base in self.catalog.bases if base.mark.revision <= revision]
         self._check_start(earlier, f"revision {revision}")
         bases = self._span_of(earlier[-1]).bases
@@ -159,20 +162,25 @@ class Replay:
         raise NoSuchMoment(f"the store never had revision {revision}: it was raised beyond it, to {after}")
 
     def at_time(self, time_ms: int, stop: AtTime | None = None) -> Rebuilt:
-        """A caller that has had the newest store passes the stop that it gave, which saves a replay."""
+        """Returns the store as of `time_ms`.
+
+        A caller that has already rebuilt the newest store passes the `stop` computed from it, which saves a
+        replay.
+        """
         wanted = f"{time_of(time_ms).astimezone():%Y-%m-%d %H:%M:%S %z}"
         stop = stop or AtTime.by(self.newest()[0].machine, time_ms)
         bases = [base for base in self.catalog.bases if base.mark.time_ms <= time_ms]
         self._check_start(bases, wanted)
         rebuilt = self._start(bases)
-        while stop.is_passed(rebuilt.machine):  # the archiver's clock, which named the base, was behind
+        # The base is too new: its time came from the archiver's clock, which was behind.
+        while stop.is_passed(rebuilt.machine):
             bases = [base for base in bases if base.log_index < rebuilt.machine.applied_index]
             if not bases:
                 raise NoSuchMoment(
                     f"by the cluster's clocks the archive begins at {rebuilt.mark}, after {wanted}. If they "
                     f"were wrong, name a revision. {_LIST}"
                 )
-            del rebuilt  # one store at a time
+            del rebuilt  # free this store before building the next
             rebuilt = self._start(bases)
         self._apply(rebuilt, stop)
         if not rebuilt.machine.history.is_recorded:
@@ -200,9 +208,13 @@ class Replay:
         return problems + [text for text in dict.fromkeys(more) if text not in said]
 
     def _verify_span(self, span: Span) -> Iterator[str]:
-        """A trial takes long, so rotation may delete bases and the oldest log files meanwhile."""
+        """Yields the problems in one unbroken span of the archive.
+
+        Verifying takes long, so rotation may delete bases and the oldest log files meanwhile.
+        """
         bases = deque(span.bases)
-        reached: tuple[int, int] | None = None  # index and fingerprint, from the base before
+        # The index and fingerprint that the replay from the previous base has reached.
+        reached: tuple[int, int] | None = None
         while bases:
             if (rebuilt := self._restore(base := bases.popleft())) is None:
                 continue
@@ -225,7 +237,7 @@ class Replay:
             del rebuilt, machine
 
     def _check_unread(self) -> None:
-        """Checks the log files that no replay has reached, such as those behind a damaged file."""
+        """Checks the log files that no replay has reached, such as those after a damaged file."""
         for log_file in self.catalog.log_files:
             if log_file.name not in self._read:
                 try:
@@ -235,7 +247,7 @@ class Replay:
                 except DamagedArchive as error:
                     self.damages[log_file.name] = str(error)
 
-    # -- why a moment cannot be had --------------------------------------------------------------------
+    # -- why a moment cannot be restored ---------------------------------------------------------------
 
     def _check_start(self, bases: Sequence[Base], wanted: str) -> None:
         if not bases:
@@ -244,9 +256,9 @@ class Replay:
             )
 
     def _why_short(self, rebuilt: Rebuilt, wanted_index: int) -> str:
-        """Returns nothing if the store has all entries up to `wanted_index`, and no dispute follows."""
+        """Returns why the replay ended before `wanted_index` or at a dispute, or "" if it did neither."""
         index = rebuilt.machine.applied_index
-        if self._dispute and self._dispute.log_index == index + 1:  # also if a gap begins there
+        if self._dispute and self._dispute.log_index == index + 1:  # even if a gap begins there
             return self._dispute.why
         if index >= wanted_index:
             return ""
@@ -284,8 +296,7 @@ class Replay:
     # -- replaying -------------------------------------------------------------------------------------
 
     def _run(self, bases: Sequence[Base], stop: Stop) -> Rebuilt:
-        """Begins with the last of `bases` that is intact, and goes as far as the stop and the log files
-        allow."""
+        """Restores the last intact base of `bases`, and replays until `stop` or the end of the log files."""
         self._apply(rebuilt := self._start(bases), stop)
         return rebuilt
 
@@ -297,7 +308,10 @@ class Replay:
         raise DamagedArchive(f"no base backup up to then can be restored: {why}. {_LIST}")
 
     def _fork(self, after_index: int, last_index: int) -> Fork | Dispute | None:
-        """Returns where the pasts part. Behind a dispute, the files may all be of one past, and agree."""
+        """Returns the first point at which the archive's histories diverge, if any.
+
+        A recorded dispute counts too, because the files after it may all come from one history, and so agree.
+        """
         fork, dispute = self._overlaps.fork(self._usable, after_index, last_index), self._dispute
         if dispute and 0 < dispute.log_index <= (fork.log_index - 1 if fork else last_index):
             return dispute
@@ -307,9 +321,9 @@ class Replay:
         if base.name in self.damages:
             return None
         if fork := self._fork(self.catalog.index_before(base), base.log_index):
-            self.damages[base.name] = str(fork)  # the changes behind it may be of the other past
+            self.damages[base.name] = str(fork)  # the base may belong to the other history
             return None
-        gc.collect()  # the store of an earlier try has cycles
+        gc.collect()  # free the store of an earlier attempt, which has reference cycles
         self._tell(f"reading the base backup of revision {base.mark.revision}")
         try:
             with self._storage.fetched(base.name) as file:
@@ -336,7 +350,7 @@ class Replay:
                 return
 
     def _batches(self, rebuilt: Rebuilt, last_index: float = inf) -> Iterator[EntryBatch]:
-        """Yields each entry behind the store's last one once, up to `last_index` or a little further."""
+        """Yields each entry after the store's applied index once, up to `last_index` or a little further."""
         index, gone = rebuilt.machine.applied_index, set[str]()
         while index < last_index:
             name = ""
@@ -399,7 +413,7 @@ def _bodies(batch: EntryBatch) -> Bodies:
 
 
 def _read_base(base: Base, file: Path) -> Rebuilt:
-    with suppress(OSError):  # the reader meets it again, and says what to do
+    with suppress(OSError):  # the reader below hits the same error, and explains it
         if key_id_in(next(blocks_of(file), b"")):
             raise CorruptSnapshot(file, f"it is encrypted. If the whole archive is, {GIVE_THE_KEY}")
     with reading(file) as reader:
@@ -409,7 +423,7 @@ def _read_base(base: Base, file: Path) -> Rebuilt:
 
 
 def _changes_settings(body: bytes | None) -> bool:
-    """False for all that a cluster and its programs do by themselves, such as renewing leases."""
+    """Whether a command changes users, quotas or other settings, unlike routine ones such as renewals."""
     if body is None:
         return False
     command = decode_write(user_tag_and_body(body)[1])
