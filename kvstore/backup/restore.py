@@ -3,7 +3,7 @@
 The id of the new cluster is derived from the file, the members and a token, so all its nodes get the same id.
 It differs from the old one, so that neither nodes nor running clients mix up the two clusters.
 
-The directory gets the state of the file with a mark, at which the new cluster raises its revision before it
+The directory gets the file's state, with a flag that makes the new cluster bump its revision before it
 serves. All members write the same bytes.
 """
 
@@ -41,9 +41,9 @@ class RestoredNode(NamedTuple):
     members: dict[str, str]  # name to peer endpoint
     log_index: int
     term: int
-    revision: int  # of the file
+    revision: int  # the store's revision in the backup file
     keys: int
-    size_bytes: int  # 0 for a file of etcd
+    size_bytes: int  # 0 for an etcd snapshot
     users: int = 0
     warnings: tuple[str, ...] = ()
 
@@ -61,9 +61,9 @@ def restore_node(
 ) -> RestoredNode:
     """Make `data_dir` from the backup in `file`, for the node `name` of `members`.
 
-    With `keep_revisions` the new cluster has the history of the file, and counts on from its revision.
-    If `bump_revision` is set, the revision is raised by that amount instead of by the clock.
-    `amend` sees the keys first. It may change some, but not with `keep_revisions`.
+    With `keep_revisions` the new cluster has the history of the file, and counts on from its revision. If
+    `bump_revision` is set, the revision is raised by that amount instead of by the clock. `amend` is called
+    with the keys before they are written. It may change some, but not with `keep_revisions`.
 
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,
     DirectoryInUse, StorageFailed.
@@ -72,10 +72,13 @@ def restore_node(
     amend(RestoredKeys(machine))
     if not keep_revisions:
         if header.cluster_id == ETCD:
-            machine.adopt_version_4(1)  # only they note the descent. All members need the same time
+            # Only from version 4 on does a state record the cluster that it replaces. The time is a constant,
+            # because all members must write the same bytes.
+            machine.adopt_version_4(1)
         machine.await_raise([(header.cluster_id, machine.origin)])
     if header.cluster_id == ETCD:
-        # To measure the content would add a quarter to the time. The fingerprint makes the id just as well.
+        # Computing the content's checksum would take a quarter more time. The fingerprint serves as well to
+        # derive the cluster id.
         meta = header.meta._replace(checksum=machine.fingerprint())
         header, content = header._replace(meta=meta), machine.snapshot()
     elif keep_revisions:
@@ -112,13 +115,16 @@ def write_node(
         member: with_note(address, note_of(address)._replace(bump=bump))
         for member, address in members.items()
     }
-    # From the new content and the notes, so that members that would raise differently do not mix.
+    # The id depends on the new content and on the bump in the addresses' notes. So members that would bump
+    # the revision differently cannot form one cluster.
     cluster_id = derive_restored_id(header, addresses, token)
     configuration = Configuration(members, addresses=addresses).founded(PENDING).encode()
     meta = header.meta._replace(configuration=configuration)
     storage_id = f"{secrets.randbits(63) or 1:016x}"
     restore_directory(data_dir, f"{cluster_id:016x}", name, storage_id, meta, content)
-    with suppress(OSError):  # root may lack the right, as in a container. A start then says what to do
+    # Give the files to the directory's owner. Root may lack that right, as in a container; the node then says
+    # at its start what to do.
+    with suppress(OSError):
         owner, log = owner_of(data_dir), data_dir / LOG_NAME
         for made in (*log.iterdir(), log, data_dir / IDENTITY_NAME, data_dir / LOCK_NAME):
             hand_over(made, owner)
