@@ -96,7 +96,7 @@ COMMANDS = {
     "help": ("kvstore.cli.help", "show_help", "Show the help of a command."),
     "version": ("kvstore.cli.help", "show_version", "Show the version."),
 }
-# The groups of `--help`. Each begins with this command, and goes on in the order above.
+# The groups of `--help`. Each group begins at the named command, and continues in the order of COMMANDS.
 HEADINGS = {
     "put": "Keys",
     "log": "History",
@@ -111,7 +111,7 @@ _NAME_COLUMNS = 10  # so that the groups line up
 
 
 class CommandMissing(click.UsageError):
-    """A group was called without a command. Its help is the message."""
+    """A group was called without a command. The error message is the group's help."""
 
     def __init__(self, ctx: click.Context) -> None:
         super().__init__(ctx.get_help(), ctx)
@@ -190,7 +190,7 @@ class CommandGroup(Group):
 
 
 def _accept_global_options(command: click.Command) -> None:
-    """Lets the global options also follow the command. There they take precedence."""
+    """Lets the global options also follow the subcommand. Options given there take precedence."""
     if isinstance(command, click.Group):
         for subcommand in command.commands.values():
             _accept_global_options(subcommand)
@@ -249,7 +249,7 @@ def version_line() -> str:
 @click.option(
     "--keys",
     "key_file",
-    type=click.Path(readable=False),  # so that shells complete it
+    type=click.Path(readable=False),  # a Path type makes shells complete file names
     envvar=default_endpoints.KEYS_VARIABLE,
     show_envvar=True,
     metavar="FILE",
@@ -291,7 +291,8 @@ def cli(
 
     `assent COMMAND --help` explains a command.
     """
-    if key_file and ctx.invoked_subcommand != "snapshot":  # a schedule may have --fallback-keys
+    # Check that the key file is readable, except for `snapshot`, whose schedule may have --fallback-keys.
+    if key_file and ctx.invoked_subcommand != "snapshot":
         click.Path().convert(key_file, next(each for each in cli.params if each.name == "key_file"), ctx)
     ctx.obj = Invocation(endpoints, timeout_seconds, write_out, key_file, ctx.obj)
 
@@ -315,7 +316,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 
 def _written(code: int) -> int:
-    """Writes the rest of the output. Returns `code`, or 1 if that is 0 and the write fails."""
+    """Flushes standard output. Returns `code`, or 1 if `code` is 0 and the flush fails."""
     try:
         sys.stdout.flush()
     except BrokenPipeError:
@@ -331,7 +332,10 @@ def _written(code: int) -> int:
 
 
 def _give_up_stdout() -> None:
-    """The reader went away, as `| head` does. So Python must not write the rest of its buffer at exit."""
+    """Points standard output at /dev/null, so that Python's flush at exit cannot fail.
+
+    This is needed when the reader has gone away, as with `| head`.
+    """
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
