@@ -1,8 +1,9 @@
-"""Steps: how something that takes several requests, or has to wait, is written once for both clients.
+"""Steps let an operation that takes several requests, or waits, be written once for both clients.
 
-May know: calls and results; no socket, clock, thread or event loop. A generator yields one step after the
-other, and is sent the outcome of each. `client.lowlevel.run()` carries the steps out. It throws every
-exception into the generator, a cancellation or a KeyboardInterrupt too, so that the generator can clean up.
+May know: calls and results; no socket, clock, thread or event loop. The two clients are the blocking one and
+the asyncio one. A generator yields one step after the other, and is sent the outcome of each.
+`client.lowlevel.run()` carries the steps out. It throws every exception into the generator, a cancellation or
+a KeyboardInterrupt too, so that the generator can clean up.
 
 A `Call` is a step as well. It has the timeout of the run, and goes to its `endpoint` if it has one.
 """
@@ -19,19 +20,21 @@ if TYPE_CHECKING:
     from kvstore.client.results import WatchBatch
 
 FOREVER: Final = 1e9  # seconds; not every event loop takes infinity
-AGAIN_SECONDS: Final = 1.0  # how long a Change pauses if no node has room for a watch
+AGAIN_SECONDS: Final = 1.0  # how long a Change step pauses if no node has room for a watch
 
 
 class Ask(NamedTuple):
     """Makes a call that has its own timeout. The outcome is the call's result."""
 
     call: Call
-    timeout_seconds: Seconds | None  # None: that of the client
+    timeout_seconds: Seconds | None  # None for the client's default timeout
 
 
 class Begin(NamedTuple):
-    """Sends a call to the node at this endpoint, and does not wait. The outcome is for a step `Finish`,
-    which may never come."""
+    """Sends a call to the node at this endpoint, and does not wait.
+
+    The outcome is a handle for a `Finish` step. The generator need not ever finish the call.
+    """
 
     endpoint: str
     call: Call
@@ -39,7 +42,7 @@ class Begin(NamedTuple):
 
 
 class Send(NamedTuple):
-    """Sends calls together, and does not wait. The outcome has one item for each, for a step `Finish`."""
+    """Sends calls together, and does not wait. The outcome has a handle for each, for `Finish` steps."""
 
     calls: list[Call]
     timeout_seconds: float | None
@@ -66,7 +69,7 @@ class Change(NamedTuple):
 
     key: bytes
     start_revision: int
-    timeout_seconds: float = FOREVER  # for the watch to begin
+    timeout_seconds: float = FOREVER  # how long the watch may take to begin
     wait_seconds: float = FOREVER
     is_prefix: bool = False
     puts: bool = False  # False: only deletes count
@@ -77,7 +80,7 @@ class Change(NamedTuple):
 
 
 class FaceStep(ABC):
-    """Any other step. It says itself what the blocking client does, and what the asyncio client does."""
+    """A custom step, with `block()` for the blocking client and `wait()` for the asyncio client."""
 
     __slots__ = ()
 

@@ -63,8 +63,8 @@ from raft.disk.snapshot_files import SnapshotHeader, checksum_with_chunk, encode
 ATTEMPT_SECONDS: Final = 2.0  # how long a node may take to answer, while there are others to try
 PAUSE_SECONDS: Final = 0.05
 CLOSE_SECONDS: Final = 1.0
-HELD_SECONDS: Final = 10.0  # for this long, a node keeps its log for an archiver that has fallen silent
-MAX_AHEAD: Final = 32  # slices that are asked for at a time, 8 MiB
+HELD_SECONDS: Final = 10.0  # how long a node keeps its log for an archiver that has fallen silent
+MAX_AHEAD: Final = 32  # the most slices that are requested at once, 8 MiB in all
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
 # A node without a leader may have acknowledged entries that it has not applied. Only salvage finds those.
 WITHOUT_MAJORITY: Final = (
@@ -83,16 +83,14 @@ _DECODERS: Final[dict[type, Callable[[list[Any]], Any]]] = {
 
 Sink = Callable[[bytes], object]
 Progress = Callable[[int, int], object]
-"""Called with the bytes so far and the size of the whole, which is 0 while the node still takes the
-snapshot."""
+"""Called with the bytes so far and the total size, which is 0 while the node still takes the snapshot."""
 
 
 class SavedSnapshot(NamedTuple):
-    """Describes a saved snapshot file: the state after the log entry `log_index`, at the store's
-    `revision`."""
+    """Describes a saved snapshot file: the state after the entry `log_index`, at the store's `revision`."""
 
     cluster_id: str
-    node: str  # the one that sent it
+    node: str  # the node that sent the snapshot
     log_index: int
     term: int
     revision: int
@@ -113,7 +111,7 @@ class TakenSnapshot(NamedTuple):
 
 
 def snapshot_call(request: SnapshotRequest) -> Call:
-    """The call must be pinned to a node, because each node has its own snapshots."""
+    """Returns the call for a request. Pin it to one node, because each node has its own snapshots."""
     body = encode_snapshot_request(request)
     call = Call(SNAPSHOT, _DECODERS[type(request)], len(body))
     call.body = body
@@ -130,8 +128,8 @@ def save_steps(
 ) -> Steps[SavedSnapshot]:
     """The steps of save_snapshot().
 
-    Within `timeout_seconds` a node must open a snapshot, make progress while it takes it, and give each later
-    answer.
+    `timeout_seconds` applies to each stage: opening a snapshot, making progress while taking it, and each
+    later answer.
     """
     timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
     tell = on_progress if on_progress is not None else _tell_nobody
@@ -160,12 +158,12 @@ def save_steps(
             raise SnapshotDamaged(endpoint, "the checksum of the whole is wrong")
     except (SnapshotDamaged, SnapshotBroken, SnapshotOfLaterVersion):
         raise
-    except PermissionDenied:  # an operator may have it taken, but not read it
+    except PermissionDenied:  # an operator may trigger a snapshot, but not read it
         yield from _close(endpoint, nonce)
         raise
     except AssentError as error:
         raise SnapshotBroken(endpoint, read_bytes, opened.size_bytes, error) from error
-    except Exception:  # of the sink or of `on_progress`. A node has few streams, so this one is given back
+    except Exception:  # from the sink or `on_progress`. Close the stream, because a node has only a few
         yield from _close(endpoint, nonce)
         raise
     yield from _close(endpoint, nonce)
@@ -185,8 +183,10 @@ def save_steps(
 def take_steps(
     endpoint: str, *, timeout_seconds: Seconds, now: Callable[[], float], purge: bool = False
 ) -> Steps[TakenSnapshot]:
-    """The steps of take_snapshot(). The node takes a snapshot, unless it has one that is no older than the
-    request."""
+    """The steps of take_snapshot().
+
+    The node takes a snapshot, unless it has one that is no older than the request.
+    """
     nonce = _new_nonce()
     request = Purge(nonce) if purge else Open(nonce)
     timeout_seconds = to_seconds("timeout_seconds", timeout_seconds)
@@ -206,7 +206,7 @@ def _open(
     now: Callable[[], float],
     tell: Progress,
 ) -> Steps[tuple[str, Opened]]:
-    """Returns a node's endpoint and its complete snapshot. If a node fails before that, another is asked."""
+    """Returns a node's endpoint and its finished snapshot. If a node fails before that, the next is asked."""
     broken: SnapshotBroken | None = None
     while endpoints:
         try:
@@ -214,7 +214,7 @@ def _open(
         except AssentError as error:
             if broken is None:
                 raise
-            raise broken from error  # the error of a node that answered says more
+            raise broken from error  # the earlier error, from a node that answered, says more
         try:
             return endpoint, (yield from _outwait(endpoint, answer, request, timeout_seconds, now, tell))
         except AssentError as error:
@@ -233,7 +233,7 @@ def _outwait(
     now: Callable[[], float],
     tell: Progress,
 ) -> Steps[Opened]:
-    """Waits while a node takes its snapshot, as long as that makes progress.
+    """Waits while a node takes its snapshot, for as long as the snapshot makes progress.
 
     A node that is cut off from the leader never reaches the index that the snapshot needs, and would answer
     "pending" forever.
@@ -256,7 +256,7 @@ def _outwait(
 def _find(
     endpoints: tuple[str, ...], request: Open | Purge, timeout_seconds: float, now: Callable[[], float]
 ) -> Steps[tuple[str, Opened | Pending]]:
-    """Returns the first node that opens a snapshot. All nodes are asked in turn, until the time is over."""
+    """Returns the first node that opens a snapshot. All nodes are asked in turn, until the timeout."""
     give_up_at = now() + timeout_seconds
     reason: AssentError | None = None
     attempt_seconds = ATTEMPT_SECONDS
@@ -278,7 +278,7 @@ def _find(
                     raise
                 are_all_late &= isinstance(error, Unreachable | DeadlineExceeded)
                 was_any_late |= isinstance(error, DeadlineExceeded)
-                # The error of a node that answered says more than that of one out of reach.
+                # Keep the most informative error: a node's answer says more than a failure to reach a node.
                 is_cut_short = isinstance(reason, SnapshotGone) and isinstance(error, DeadlineExceeded)
                 if reason is None or not (isinstance(error, Unreachable) or is_cut_short):
                     reason = error
@@ -291,7 +291,7 @@ def _find(
 
 
 class _Slices:
-    """Reads the slices of a snapshot in order, and asks ahead. Owned by one download.
+    """Reads the slices of a snapshot in order, with read-ahead. Owned by one download.
 
     More slices are asked for at a time while the answers keep pace, and fewer when they queue up. A node
     refuses requests beyond its capacity.
@@ -305,11 +305,12 @@ class _Slices:
         self._timeout_seconds = timeout_seconds
         self._now = now
         self._size_bytes = size_bytes
-        self._offset = 0  # of the next slice to read
-        self._asked: dict[int, tuple[float, Any]] = {}  # by offset: when, and what a step Finish needs
-        self._ahead = 1.0  # how many are asked for at a time, rounded down
-        self._growth = 2.0  # by how many that number may grow in a round trip
-        self._quickest_seconds = float("inf")  # of an answer
+        self._offset = 0  # the offset of the next slice to return
+        # The requests in flight, by offset: when each was sent, and its handle for a Finish step.
+        self._asked: dict[int, tuple[float, Any]] = {}
+        self._ahead = 1.0  # the read-ahead window in slices; rounded down when used
+        self._growth = 2.0  # how many slices the window may grow by in a round trip
+        self._quickest_seconds = float("inf")  # the fastest answer so far
 
     def take(self) -> Steps[bytes]:
         """Returns the next slice."""
@@ -362,14 +363,13 @@ class _Slices:
 
 
 def _ask(endpoint: str, request: SnapshotRequest, timeout_seconds: float) -> Steps[Any]:
-    """Asks, and returns the answer."""
+    """Sends a request to one node, and returns the answer."""
     asked = yield Begin(endpoint, snapshot_call(request), timeout_seconds)
     return (yield Finish(asked))
 
 
 def _close(endpoint: str, nonce: bytes) -> Steps[None]:
-    """Tells the node that the snapshot was read. If that fails, the node closes it by itself after a
-    while."""
+    """Tells the node that the snapshot was read. If that fails, the node closes it after a timeout."""
     try:
         yield from _ask(endpoint, Close(nonce), CLOSE_SECONDS)
     except AssentError:
