@@ -1,8 +1,8 @@
-"""Decodes the frames of clients, finds out whose they are, and passes each on to the part that handles it.
+"""Decodes the frames of clients, identifies their senders, and passes each frame to its handler.
 
 If clients have keys, the transport puts the number of the key before the name of each connection. The gateway
-puts that number as a tag before each body, and the state machine judges by it. Only root's bodies have none,
-and an operator's grant of a lease for no user.
+puts that number before each body as a user tag, by which the state machine checks permissions. Only two kinds
+of body have no tag: root's, and an operator's grant of a lease that belongs to no user.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from raft.actor_messages import (
 )
 
 _CHANGES = (protocol.WRITE, protocol.ADMIN)
-ALWAYS_ANSWERED = (protocol.STATUS, protocol.METRICS)  # even by a node that serves nobody
+ALWAYS_ANSWERED = (protocol.STATUS, protocol.METRICS)  # answered even by a node that is out of service
 
 
 class Reception:
@@ -66,7 +66,7 @@ class Reception:
         counters: Counter[str],
         take_other: Callable[[PendingFrame, list[bytes], float], None],
     ) -> None:
-        """`take_other` gets the requests of operators and those about clients."""
+        """`take_other` handles admin and snapshot requests, client lists, and ownerless lease grants."""
         self._host = host
         self._connections = connections
         self._callers = callers
@@ -83,7 +83,7 @@ class Reception:
         self.users_revision = 0  # 0: as far as this node knows, there never was a user
 
     def take_frames(self, frames: list[tuple[bytes, bytes]], now: float) -> int:
-        """Returns how many bytes they have."""
+        """Handles (connection, payload) frames from the client port. Returns their total size in bytes."""
         status_frames: list[PendingFrame] = []
         caller_of = self._callers.get
         received_bytes = 0
@@ -99,9 +99,10 @@ class Reception:
                     self._take_unknown(connection, payload, error.reason)
                 continue
             kind, first, timeout_ms, bodies, confirmed_below = request
-            if (caller := caller_of(connection)) is None:  # it is new, or the frame has an envelope
+            if (caller := caller_of(connection)) is None:  # a new connection, or a REQ socket's envelope
                 caller = self._callers.meet(connection)
-                if len(bodies) > 1 and has_envelope(connection):  # they might get several replies
+                # Several bodies might get several replies, but a REQ socket accepts only one.
+                if len(bodies) > 1 and has_envelope(connection):
                     self._replies.send_refusal(connection, first, len(bodies), SEVERAL_IN_ENVELOPE, kind)
                     continue
             if confirmed_below:
@@ -114,7 +115,7 @@ class Reception:
                 if kind == protocol.WRITE and count == 1 and bodies[0].startswith(OWNERLESS_GRANT):
                     self._take_other(frame, bodies, now)
                     continue
-                bodies[:] = tagged(bodies, caller.tag)  # in place, or the frame would keep both forms
+                bodies[:] = tagged(bodies, caller.tag)  # in place, or the frame would hold both copies
             if kind not in OF_STORE:
                 self._take_about_node(frame, bodies, status_frames, now)
             elif self.users_revision:
@@ -158,9 +159,13 @@ class Reception:
             self._status_requests.take([frame])
 
     def _take_unknown(self, connection: bytes, payload: bytes, reason: str) -> None:
-        """Takes a frame that is no request. Channels are looked for here, at no cost to requests."""
+        """Handles a frame that is no request: it is either for a relayed channel, or malformed.
+
+        Channel frames are recognised only here, so that ordinary requests do not pay for the test.
+        """
         is_direct = not (self._connections.is_relayed(connection) or has_envelope(connection))
-        if payload.startswith(CHANNEL_BYTE) and is_direct:  # one hop at most, and many replies
+        # A channel is not relayed twice, and it needs a socket that accepts many replies.
+        if payload.startswith(CHANNEL_BYTE) and is_direct:
             try:
                 self._relay.take(connection, payload)
                 return
@@ -171,10 +176,10 @@ class Reception:
         self._replies.send_refusal(connection, 0, 1, cause, 0)
 
     def _take_for_users(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
-        """Takes a frame of root, whose bodies count for the users in their tags.
+        """Handles a frame that root sends for other users, and accounts each body to the user in its tag.
 
-        Mostly that is one user. An etcd proxy of version 0.2 mixes them: such a frame stays whole and takes
-        the turns of its connection, unless the rates of one of its users have to be metered.
+        Usually all bodies have the same user. An etcd proxy of version 0.2 mixes users. Such a frame stays
+        whole and is queued under its connection, unless one of its users has a rate limit.
         """
         proxy, tags = frame.caller, set(map(user_tag_of_body, bodies))
         if len(tags) == 1 or not has_tags(tags):
@@ -192,7 +197,7 @@ class Reception:
             self._intake.take(frame, bodies, now)
 
     def take(self, frame: PendingFrame, bodies: list[bytes], now: float, *, goes_on: bool = True) -> None:
-        """Counts reads or writes of one caller, and lets them go on."""
+        """Counts one caller's reads or writes, and passes them to admission if `goes_on` is set."""
         caller, paths = frame.caller, self._overview.paths
         caller.received_bytes += frame.size_bytes
         if frame.is_write:
@@ -210,11 +215,13 @@ class Reception:
 
 
 def tagged(bodies: list[bytes], tag: bytes) -> list[bytes]:
-    """Tags the bodies of a client whose key is not root's. A tag that the client wrote itself is forged, so
-    such a body is answered as malformed."""
+    """Puts the user tag before each body of a client that is not root.
+
+    A body that already has a tag is forged. It is replaced by the bare tag, and so is answered as malformed.
+    """
     return [tag if body.startswith(USER_TAG) else tag + body for body in bodies]
 
 
 def has_tags(bodies: Iterable[bytes]) -> bool:
-    """Tells whether root acts for a user."""
+    """Tells whether any body has a user tag, which means that root acts for a user."""
     return any(body.startswith(USER_TAG) for body in bodies)

@@ -1,8 +1,9 @@
-"""What becomes of admitted reads and writes: they go on at once, wait, or are refused.
+"""Decides whether admitted reads and writes proceed at once, wait, or are refused.
 
 Knows callers, pending frames and batches, but neither sockets nor actors; the time is passed in. A request
-passes its user's rates first, if an operator has set any. A read then goes on, and takes turns in the
-applier. A write passes the space alarm and waits for its turn. Renewals of leases skip all of this.
+first passes its user's rate limits, if an operator has set any. A read then proceeds, and is scheduled fairly
+in the applier. A write is checked against the space alarm, and may wait in the fair queue. Lease renewals
+skip all of this.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from kvstore.gateway.throttle import Throttle
 from kvstore.protocol_codes import READ, WRITE
 from raft.actor_messages import Reason
 
-LONGEST_HOLD_SECONDS: Final = 30.0  # for a write above its user's rates
+LONGEST_HOLD_SECONDS: Final = 30.0  # the longest that a write waits for its user's rate limit
 
 
 class Intake:
@@ -48,11 +49,11 @@ class Intake:
         self.batches: defaultdict[int, Batch] = defaultdict(Batch)  # by kind of request
         self.renewals = LeaseRenewals()
         self.fair_queue = FairQueue(pending)
-        self._limited: list[Tenant] = []  # those with a throttle
+        self._limited: list[Tenant] = []  # the tenants that have a rate limit
         self.holding: dict[Throttle, None] = {}  # an ordered set: the throttles that hold writes
 
     def follow_rates(self, callers: Callers, rates: list[tuple[int, int, int]], now: float) -> None:
-        """Writes that a user's former rates held back go on at once."""
+        """Installs the users' rate limits. Writes that a changed limit was holding back proceed at once."""
         wanted = {callers.user(number): (requests, size) for number, requests, size in rates}
         for tenant in self._limited:
             if tenant.throttle is not None and tenant.throttle.rates != wanted.get(tenant):
@@ -85,7 +86,7 @@ class Intake:
     def _without_renewals(
         self, frame: PendingFrame, bodies: list[bytes]
     ) -> list[tuple[PendingFrame, list[bytes]]]:
-        """Takes the renewals among writes that may have to wait. Returns the others, as frames."""
+        """Separates lease renewals, which must not wait, from other writes. Returns the others as frames."""
         others, start = [], 0
         for is_urgent, run in groupby(bodies, lambda body: is_renewal([body])):
             some = list(run)
@@ -97,12 +98,14 @@ class Intake:
                 others.append((part, some))
         return others
 
-    # -- the rates of a user ---------------------------------------------------------------------------
+    # -- the rate limits of a user ---------------------------------------------------------------------
 
     def _meter(self, throttle: Throttle, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
-        """Writes wait for as long as their deadline allows, because a refusal would change their order.
+        """Applies a user's rate limit to a frame: each part proceeds, waits, or is refused.
 
-        The calls of an etcd proxy have no order. They share a session, which a waiting write would hold up.
+        Writes wait for as long as their deadline allows, because a refusal would change their order. Writes
+        from an etcd proxy are refused instead. They have no order, and they share a session, which a waiting
+        write would block.
         """
         latest = now
         if frame.kind == WRITE and not frame.caller.is_acting:
@@ -152,7 +155,8 @@ class Intake:
 
     def _take_write(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         if self.renewals.held.tickets:
-            self.renewals.move_to(self.batches[WRITE], now)  # they came first, so they are proposed first
+            # The held renewals arrived first, so they go first.
+            self.renewals.move_to(self.batches[WRITE], now)
         if self._space_alarm.is_on:
             self._take_write_at_low_space(frame, bodies, now)
         else:
@@ -166,7 +170,10 @@ class Intake:
             self.fair_queue.queue(self._pending.add(part), part, part_bodies)
 
     def _take_write_at_low_space(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
-        """While space is low, propose only claims and writes that do not grow the store."""
+        """While space is low, propose only writes that do not grow the store, and a few claims.
+
+        Claims are the small writes that locks and the workers of queues need: see `alarms/claims.py`.
+        """
         stop_at = now + MAX_DECODE_SECONDS
         parts = split_frame(frame, bodies, lambda: self._now() > stop_at, self._space_alarm.allowance)
         for part, part_bodies, is_allowed in parts:
