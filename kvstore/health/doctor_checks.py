@@ -1,7 +1,7 @@
 """The checks of `assent doctor`: what is judged, by which limits, and what to do.
 
-Pure: knows the answers of the nodes, and asks nobody. Each check yields a result whenever it has data
-to judge.
+Pure: reads the answers of the nodes, and sends no request. Each check yields a result whenever it has data to
+judge.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from kvstore.remedies import REMEDIES, remedy_name
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
 
-MAX_LAG_ENTRIES: Final = 10_000  # beyond this a node may need a snapshot: the others keep no more entries
+MAX_LAG_ENTRIES: Final = 10_000  # a node further behind may need a snapshot, as logs keep no more
 MAX_SYNC_SECONDS: Final = 0.1
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
@@ -34,7 +34,7 @@ _IF_LOST: Final = (
     "left, and make it a new cluster with `assent cluster recover`."
 )
 _IF_NOT_NEW: Final = "If these nodes have had data before, first check that their disks are mounted."
-# Any restart of a node or client loses frames. These are the reasons that a restart does not explain.
+# Any restart of a node or client loses frames. These reasons for lost frames are not explained by a restart.
 _LOST_FRAMES: Final = {
     "connection_refused": "It has as many clients as its open files allow. Raise that limit.",
     "host_unknown": "Look whether the name service knows all members.",
@@ -141,7 +141,10 @@ def _ignored_users(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """A leader of an earlier term of the same founding is no rival: it commits nothing, and steps down."""
+    """Reports a split brain: several leaders under one cluster id.
+
+    A leader of an earlier term from the same bootstrap is harmless. It commits nothing, and steps down.
+    """
     leaders = [each for each in cluster.statuses if each.role == "leader" and each.founding is not None]
     if any(
         one.founding != other.founding or (one.term == other.term and one.node != other.node)
@@ -191,7 +194,7 @@ def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
 
 
 def _who_rebuilds(status: NodeStatus, cluster: SeenCluster) -> str:
-    """The remedy for a member with seeds that needs new data."""
+    """Returns the remedy for a member that has seeds and needs to be rebuilt."""
     node, newest = status.node, cluster.newest
     if not newest.leader:
         return f"{_mounted([node])} Only a leader can rebuild it, so the other voters need a majority first."
@@ -199,7 +202,7 @@ def _who_rebuilds(status: NodeStatus, cluster: SeenCluster) -> str:
         return f"The leader has no --seeds, so it does not rebuild it unasked: `assent member replace {node}`"
     if any(alarm[:2] == ("node_waits", node) for status in cluster.statuses for alarm in status.alarms):
         return "It is rebuilt once the reason for which it waits is gone. Leave its data where it is."
-    if status.refused_by and not status.waits_for:  # nothing shows that it has asked the leader
+    if status.refused_by and not status.waits_for:  # nothing shows that the node has asked the leader
         return (
             f"{_mounted([node])} If it is, and no rebuild begins in a minute: `assent member replace {node}`"
         )
@@ -289,7 +292,11 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
 
 
 def _only_voter(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """New nodes get no vote by themselves. The voter's own seeds may lack them, so all nodes count."""
+    """Warns if the cluster has one voter although its seeds name more nodes.
+
+    New nodes do not become voters by themselves. The voter's own seeds may not list them, so the seeds of all
+    nodes are considered.
+    """
     newest = cluster.newest
     voters = [name for name, role in newest.members.items() if role == "voter"]
     seeds = {name for status in cluster.statuses for name in status.seed_learners}
@@ -304,10 +311,13 @@ def _only_voter(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _priorities(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """A voter that never leads still refuses its vote to a candidate with a shorter log (Raft §5.4.1)."""
+    """Warns of voters with priority 0.
+
+    Such a voter never leads, but still refuses its vote to a candidate with a shorter log (Raft §5.4.1).
+    """
     voters = {name for name, role in cluster.newest.members.items() if role == "voter"}
     names = _listed(voters & {each.node for each in cluster.statuses if not (each.priority or each.fenced)})
-    if names and len(voters) > 2:  # of two voters, none may fail anyway
+    if names and len(voters) > 2:  # two voters tolerate no failure anyway
         found = (
             f"priority 0 on {names}: if the leader fails and only such a voter has the last entries, "
             "a majority can stay without a leader"
@@ -365,7 +375,7 @@ def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
     if not seconds:
         yield CheckResult(OK, "round trips", f"none was measured {span}")
         return
-    # A histogram tells only the bucket of a time. The rule is surely broken if the bucket's bottom breaks it.
+    # A histogram gives only a time's bucket. So warn only if the bucket's lower bound is already too slow.
     least = max((bound for bound in BOUNDS_SECONDS if bound < seconds), default=0.0)
     most = min((bound for bound in BOUNDS_SECONDS if bound > least), default=least)
     found = (
@@ -466,7 +476,7 @@ def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence
     ):
         return result, f"{_mounted(empty)} {_advice(alarm.name, alarm.subject)}"
     if alarm.name == "member_silent" and any(status.node == alarm.subject for status in cluster.statuses):
-        return result, _advice("cut_off", alarm.subject)  # it runs, so a restart would not help
+        return result, _advice("cut_off", alarm.subject)  # the node runs, so a restart would not help
     revision = max(status.revision for status in cluster.statuses)
     return result, _advice(remedy_name(alarm.name, alarm.subject, alarm.text), alarm.subject, revision)
 
@@ -485,7 +495,8 @@ def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _alarms(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
-    # A member that takes no part misses the healthy nodes, too. The fault is its own, and is named already.
+    # A member that takes no part reports the healthy nodes as silent. Drop those alarms: the fault is that
+    # member's, and is reported already.
     alarms = merged(
         (status.node, [alarm])
         for status in cluster.statuses

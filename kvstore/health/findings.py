@@ -14,7 +14,7 @@ from kvstore.protocol_codes import BEHIND_TEXT
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
 
-DISPUTES: Final = ("contradicted", "displaced")  # fences that only a person ends
+DISPUTES: Final = ("contradicted", "displaced")  # the fences that only an operator can resolve
 
 Hearing: TypeAlias = Mapping[str, Mapping[str, int]]
 """For each node whose view counts, its series `peer_reachable`: 0 for a member that it does not hear."""
@@ -25,8 +25,8 @@ class Finding(NamedTuple):
 
     name: str  # a row of REMEDIES, or "other_leader"
     subject: str  # a node, or empty for the whole cluster
-    cause: str = ""  # a few words that go on after the title of its remedy; may be empty
-    sentence: str = ""  # all of it, with its figures; empty where the table of `status` shows it already
+    cause: str = ""  # a few words that follow the title of the remedy; may be empty
+    sentence: str = ""  # the whole finding with its figures; empty if the table of `status` shows it
     by: tuple[str, ...] = ()  # the nodes that refuse the subject, or do not hear it
 
 
@@ -42,7 +42,7 @@ def findings(statuses: Collection[NodeStatus], hearing: Hearing) -> list[Finding
 
 
 def newest_of(statuses: Collection[NodeStatus]) -> NodeStatus:
-    """Returns the status that knows the present leader and members best: the leader's own, if it is there."""
+    """Returns the status with the latest view of leader and members, preferably the leader's own."""
     return max(statuses, key=lambda each: (bool(each.leader), each.term, each.role == "leader"))
 
 
@@ -77,7 +77,7 @@ def _differences(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
 
 def _values(found: Mapping[str, Any]) -> str:
     if found.get("own") == found.get("theirs"):
-        return f"index {found.get('index')}"  # the node found its own fault, so there is nothing to compare
+        return f"index {found.get('index')}"  # the node found its own fault, so there are no fingerprints
     return f"index {found.get('index')}, own {found.get('own')}, theirs {found.get('theirs')}"
 
 
@@ -121,7 +121,7 @@ def _links(statuses: Collection[NodeStatus], hearing: Hearing) -> Iterator[Findi
 
 
 def _behind(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
-    """Passes the leader's judgement on, unless a node's data directory explains it."""
+    """Reports the nodes that the leader says are behind, unless a data directory's fault explains that."""
     explained = {finding.subject for finding in _data(statuses)}
     for node in newest_of(statuses).behind if statuses else ():
         if node not in explained:
