@@ -1,9 +1,10 @@
-"""The one way to the store: who may come in, and whether a request may change anything.
+"""Access control of the web UI: who may see the store, and whether a request may change anything.
 
-With a login, this process has root's key, and no read or action ever gets root's client: each runs with a
-client that acts for the session's user. Without a login, every visitor has the rights of the process's key.
+Every request for the store passes here. With a login, this process has root's key, and no read or action ever
+gets root's client: each runs with a client that acts for the session's user. Without a login, every visitor
+has the rights of the process's key.
 
-A POST needs a token in a header, which only this server's page can read and set.
+A POST needs a CSRF token in a header, which only this server's page can read and set.
 """
 
 from __future__ import annotations
@@ -39,31 +40,36 @@ UNENCRYPTED: Final = "Passwords are taken only over HTTPS: use the proxy, which 
 class Policy(NamedTuple):
     """What the flags of `assent http` allow."""
 
-    closed_because: str = ""  # why nobody sees the store
+    closed_because: str = ""  # if not empty, why the store is hidden from everybody
     has_login: bool = False
     may_edit: bool = False
-    needs_https: bool = False  # otherwise a server with a login listens on loopback
+    needs_https: bool = False  # if False, a server with a login listens only on loopback
 
 
 class Standing(NamedTuple):
     """What a request may see of the cluster."""
 
-    hint: str  # why it sees nothing of the store; empty if it does
-    sees_names: bool  # of users, clients and paths in alarms
+    hint: str  # why the request may not see the store; empty if it may
+    sees_names: bool  # alarms may show the names of users, clients and paths
 
 
 class Access:
-    """One per process. `user` is the name in the client's key file, if it has one."""
+    """Checks each request's session and rights. One per process.
+
+    `user` is the name in the client's key file, if the file has one.
+    """
 
     def __init__(self, client: AsyncClient, observer: ObserverView, user: str, policy: Policy) -> None:
         self._client = client
         self._observer = observer
         self._user = user
         self._policy = policy
-        self._anybody = Visitor(client, observer, user)  # with a login, only its paths are used
-        self._csrf = secrets.token_urlsafe()  # of visitors that need no login
+        # The visitor for a server without a login. With a login, only its list of paths is used.
+        self._anybody = Visitor(client, observer, user)
+        self._csrf = secrets.token_urlsafe()  # the CSRF token of visitors that need no login
         self._sessions = Sessions(client, self._visitor_of)
-        # Browsers share cookies between the ports of a host, where several nodes may run.
+        # The name is random, because browsers share cookies between the ports of a host, where several nodes
+        # may run.
         self._cookie = f"{'__Host-' * policy.needs_https}assent-{secrets.token_hex(4)}"
 
     def _visitor_of(self, user: User, rights: list[Right]) -> Visitor:
@@ -101,7 +107,9 @@ class Access:
         session = self._sessions.unconfirmed(self._token(request))
         is_in_doubt = session is not None and session.is_in_doubt
         response = await visitor.reads[path](request)
-        if is_in_doubt:  # the data may come from a node that is further on, and knows a new password
+        # Check the session again: the data may have come from a more up-to-date node, which knows of a
+        # password change.
+        if is_in_doubt:
             await self._admit(request, only_reads=True)
         return response
 
@@ -112,11 +120,12 @@ class Access:
             raise Refusal(403, "read_only", f"editing is off: {remedy}")
         _check_csrf(request, csrf)
         given = await read_body(request, BODY_BYTES)
-        visitor, _ = await self._admit(request, only_reads=False)  # the body may have come slowly
+        # Check the session again, since it may have ended while a slow body arrived.
+        visitor, _ = await self._admit(request, only_reads=False)
         return as_json(await visitor.actions[path](given))
 
     async def _admit(self, request: Request, *, only_reads: bool) -> tuple[Visitor, str]:
-        """Returns the visitor, and its token against requests of other sites."""
+        """Returns the visitor and its CSRF token. Raises Refusal if a login is needed."""
         if not self._policy.has_login:
             return self._anybody, self._csrf
         session = await self._sessions.confirmed(self._token(request), only_reads=only_reads)
@@ -153,7 +162,7 @@ class Access:
             self._cookie,
             session.token if session else "",
             max_age=SESSION_SECONDS if session else 0,
-            secure=self._policy.needs_https,  # not all browsers keep such a cookie from plain loopback
+            secure=self._policy.needs_https,  # some browsers drop secure cookies on plain HTTP
             httponly=True,
             samesite="strict",
         )
@@ -171,7 +180,10 @@ class Access:
         return as_json(self._described("", rights) | {"csrf": self._csrf})
 
     async def _present(self, request: Request) -> tuple[Session | None, bool]:
-        """Returns the session, and whether it is confirmed. The page must work while the cluster does not."""
+        """Returns the session, and whether the cluster has confirmed it.
+
+        A failed confirmation is no error, because the page must work while the cluster is down.
+        """
         try:
             return await self._sessions.confirmed(self._token(request), only_reads=True), True
         except AssentError:
@@ -215,7 +227,7 @@ def _allow(rights: Sequence[Right], what: int) -> bool:
 
 
 def _places(rights: Sequence[Right], what: int) -> list[tuple[str | bool | None, ...]] | None:
-    """Returns the place of each right. None stands for all keys."""
+    """Returns the key ranges in which `rights` allow `what`, or None if they allow it for all keys."""
     own = [right for right in dict.fromkeys(rights) if right.allows & what]
     if _allow(rights, ADMINISTERS) or any((right.key, right.range_end) == key_prefix(b"") for right in own):
         return None

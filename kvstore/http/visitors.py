@@ -1,6 +1,6 @@
 """All reads and actions of the store, bound to the client of one visitor.
 
-Each visitor has readers of its own. So whatever they cache was read with this visitor's rights.
+Each visitor has its own handlers. So whatever they cache was read with this visitor's rights.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ from kvstore.http.usage_as_json import usage_routes
 
 
 class Visitor:
-    """`reads` are for GET and `actions` for POST, both by path. The cluster judges them, not `rights`."""
+    """One visitor's handlers by URL path: `reads` for GET, and `actions` for POST.
+
+    The cluster enforces permissions. `rights` only tells the handlers what to show.
+    """
 
     def __init__(
         self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right] = ()
