@@ -1,12 +1,13 @@
 """Makes one store equal to another: keys, values, leases, and the order in which the keys were created.
 
-Knows two sides, and not which of them is etcd. Each round compares both and changes what differs. So a run
-can be interrupted and repeated, and a round that finds nothing to write is the proof.
+Knows a source and a target, and not which of them is etcd. Each round compares both and changes what differs.
+So a run can be interrupted and repeated, and a round that finds nothing to write proves that the stores are
+equal.
 
-Keys are written without their leases, which come last. A lease that ended during a long copy would take an
-old key with it, and all younger keys would have to be created again behind that one. Until then, such a key
-may be parked on a lease that outlasts any move. That tells it from the target's own keys, also for a later
-run, so that it goes if the source no longer has it.
+Keys are written without their leases, which are attached last. Otherwise a lease that expired during a long
+copy would delete an old key, and all younger keys would have to be created again to keep the order. Until
+then, such a key may be *parked*: attached to a special lease that outlasts any move. That distinguishes it
+from the target's own keys, also in a later run, so that it is deleted if the source no longer has it.
 """
 
 from __future__ import annotations
@@ -25,25 +26,25 @@ from kvstore.move.comparison import Comparison, Row, Wanted
 from kvstore.plural import counted
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS
 
-ROUNDS: Final = 3  # one to copy, one for what happened meanwhile, and one for the proof
-BATCH_KEYS: Final = 128  # etcd's default for the operations of a transaction
+ROUNDS: Final = 3  # one to copy, one for changes meanwhile, and one to prove equality
+BATCH_KEYS: Final = 128  # etcd's default limit for the operations in a transaction
 BATCH_BYTES: Final = 1 << 20  # well below the 1.5 MiB that both stores take in a request
 _OPERATION_BYTES: Final = 64  # an upper bound for an operation without its key and value
-_SHOWN_BYTES: Final = 80  # of a key, in a message
-_SCANNED_KEYS: Final = 4000  # in one search for a put: etcd loads all values of the range for it
+_SHOWN_BYTES: Final = 80  # how much of a key a message shows
+_SCANNED_KEYS: Final = 4000  # keys per call of has_put_after(), for which etcd loads all their values
 _SCANNED_BYTES: Final = 16 << 20
-_CHUNK_CALLS: Final = 500  # that are under way together
+_CHUNK_CALLS: Final = 500  # the most calls that are in flight at once
 _TRIAL_SECONDS: Final = 60
 _PARKING: Final = 0x7061726B  # the upper half of the id of a parking lease
-_OWNER_BITS: Final = 20  # follow that half, and tell whose it is
-_PLACES: Final = 1 << (32 - _OWNER_BITS)  # parking leases of one owner
+_OWNER_BITS: Final = 20  # the next bits of that id, a hash of the lease's owner
+_PLACES: Final = 1 << (32 - _OWNER_BITS)  # how many parking leases one owner can have
 _PARKING_SECONDS: Final = 365 * 86_400
 
 Item = TypeVar("Item")
 
 
 class Put(NamedTuple):
-    """Without a value, the key keeps the one that it has."""
+    """A write to the target. If `value` is None, the key keeps its value and only changes its lease."""
 
     key: bytes
     value: bytes | None
@@ -66,7 +67,7 @@ class Side(Protocol):
     def rows(self, likely: Iterable[tuple[bytes, int]] = ()) -> Iterator[Row]:
         """Yields all keys. Each page is read at the newest revision, which no compaction can take away.
 
-        `likely` has the keys of the other store in order, with their sizes, by which pages may be chosen.
+        `likely` has the other store's keys in order, with their sizes, as a hint for the size of pages.
         """
 
     def values(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
@@ -98,19 +99,20 @@ class Side(Protocol):
 class Copied:
     """What a mirror has found and done."""
 
-    keys: int = 0  # in the source
+    keys: int = 0  # the number of keys in the source
     put: int = 0  # keys whose value was written, also those that were only created again
     deleted: int = 0
     leases: int = 0
-    ended_leases: int = 0  # in the source, between the start of the run and their copy
-    source_revision: int = 0  # before the last comparison
-    is_equal: bool = False  # whether the target was found to have all that this comparison saw
+    ended_leases: int = 0  # leases that ended in the source during the run, before they were copied
+    source_revision: int = 0  # the source's revision before the last comparison
+    is_equal: bool = False  # the target has everything that the last comparison saw in the source
 
 
 class Mirror:
-    """One run of a copy. With `deletes`, the target loses the keys that the source lacks.
+    """One run of a copy. With `deletes`, keys that the source lacks are deleted from the target.
 
-    `parks` is for a target that may keep such keys, in this run or in a later one.
+    With `parks`, leased keys are attached to temporary leases until their own are copied. That is needed if
+    the target may keep keys of its own, in this run or a later one.
     """
 
     def __init__(
@@ -121,11 +123,12 @@ class Mirror:
         self._tell = tell
         self._deletes = deletes
         self._parks = parks
-        self._target_revision = 0  # what it is if nobody else has written since the last comparison began
-        self._source_leases: set[int] = set()  # when leases were last copied
-        self._seen_leases: set[int] = set()  # of the source, at any time of this run
+        # The revision that the target has if nobody else has written since the last comparison began.
+        self._target_revision = 0
+        self._source_leases: set[int] = set()  # the source's leases when leases were last copied
+        self._seen_leases: set[int] = set()  # all leases that the source had at any time of this run
         self._parking = self._parking_places() if parks else repeat(0)
-        self.owner = ""  # of the parking leases, since several sources may have keys in one target
+        self.owner = ""  # names this run's parking leases, since several sources may share a target
         self.left_out: dict[int, int] = {}  # leases that are not to be copied, and how many keys each has
         self.found = Comparison()
         self.done = Copied()
@@ -144,7 +147,11 @@ class Mirror:
         self.done.keys = self.found.source_count()
 
     def _target_sizes(self) -> Iterator[tuple[bytes, int]]:
-        """The comparison itself reads the target last, so that it sees the newest writes of others."""
+        """Yields the target's keys and sizes, as a hint for reading the source.
+
+        The first call reads the target an extra time, because the comparison must read the target last to see
+        the newest writes of others.
+        """
         if self._target_revision:
             yield from self.found.sizes("target")
         else:
@@ -169,15 +176,15 @@ class Mirror:
         return has_written
 
     def prepare(self) -> None:
-        """Follows compare(). Copies the keys, and finds out whether the target will then take a lease."""
+        """Copies the keys, and checks that the target will then grant a lease. Call compare() first."""
         self.copy_keys()
         with trial_lease(self._target):
             pass
 
     def copy_all(self, check: Callable[[], None] = lambda: None) -> None:
-        """Follows compare(). Copies until both sides are equal, or the rounds are used up.
+        """Copies until both sides are equal, or the rounds are used up. Call compare() first.
 
-        `check` follows each further comparison, and may raise.
+        `check` is called after each further comparison, and may raise.
         """
         for left in reversed(range(ROUNDS)):
             has_written = self.copy_keys()
@@ -191,7 +198,7 @@ class Mirror:
             check()
 
     def why_not_equal(self) -> str:
-        """Follows copy_all(). Returns nothing if the proof holds, and otherwise what has disturbed it."""
+        """Returns "" if copy_all() has proved both sides equal, and otherwise the reason why it has not."""
         if not self._is_source_unchanged():
             return f"{self._source.name} was written to meanwhile"
         if not self.done.is_equal:
@@ -199,7 +206,10 @@ class Mirror:
         return ""
 
     def _is_target_unchanged(self) -> bool:
-        """A target that keeps keys of its own may be in use, so its revision tells nothing."""
+        """Whether nobody else has written to the target.
+
+        Always True without `deletes`: such a target may be in use, so its revision proves nothing.
+        """
         return not self._deletes or self._target.revision() == self._target_revision
 
     def _is_source_unchanged(self) -> bool:
@@ -210,7 +220,8 @@ class Mirror:
             return False
         if source.revision() == revision:
             return True
-        # The keys of a lease that ends right after they were counted could hide a deleted key.
+        # Count until the leases are stable. The keys of a lease that ends right after the count could
+        # otherwise hide a deleted key.
         for _ in range(ROUNDS):
             count, before, leases = source.count(), leases, source.leases()
             if leases == before:
@@ -237,7 +248,8 @@ class Mirror:
         revisions: list[list[Put]] = []
         for _, together in groupby(batch, attrgetter("turn")):
             puts = [Put(key, values[key], leases[key]) for key, *_ in together if key in values]
-            revisions += batches(puts, lambda put: len(put.key) + len(put.value or b""))  # values may grow
+            # Split again, since values may have grown since the comparison.
+            revisions += batches(puts, lambda put: len(put.key) + len(put.value or b""))
         self._target.write(revisions)
         self.found.note_written(leases.items())
         self.done.put += len(values)
@@ -256,11 +268,13 @@ class Mirror:
         present = self._target.lease_ttls(self._target.leases() & ttls.keys())
         if (self.found.target_leases() & ttls.keys()) - present.keys():
             return False
-        # A lease cannot change its TTL. It is granted anew, while its keys are out of harm's way.
+        # A lease cannot change its TTL. So a lease with a wrong TTL is revoked and granted again, with its
+        # keys detached meanwhile.
         unfit = {lease for lease in present if present[lease] != ttls[lease]}
-        if not self._deletes:  # keys of the target's own would end with the lease
+        if not self._deletes:  # do not revoke a lease that also holds the target's own keys
             unfit -= {lease for _, lease in self.found.own_keys()}
-        ordered = sorted(ttls, key=ttls.__getitem__, reverse=True)  # the shortest have least to lose
+        # Longest TTL first, so that the shortest leases are granted last and do not expire during the copy.
+        ordered = sorted(ttls, key=ttls.__getitem__, reverse=True)
         fit = present.keys() - unfit
         if not self._target.renew([lease for lease in ordered if lease in fit]):
             return False
@@ -278,7 +292,11 @@ class Mirror:
         return ttls.keys() <= self._target.leases()
 
     def _attach(self, keys: Iterable[tuple[bytes, int, int]]) -> None:
-        """Takes keys with size and lease. No value is sent, but a store bounds those that a request keeps."""
+        """Attaches keys, given as (key, size, lease), to their leases.
+
+        No values are sent, but the batches are still limited by size, because a store limits the values that
+        one request retains.
+        """
         for batch in batches(keys, itemgetter(1)):
             self._target.write([[Put(key, None, lease) for key, _, lease in batch]])
             self._target_revision += 1
@@ -298,7 +316,7 @@ class Mirror:
         )
 
     def _end_parking(self) -> None:
-        """The keys that are still parked are those that the source has lost."""
+        """Revokes the parking leases. That deletes the keys still parked, which the source no longer has."""
         is_over = is_parking if self._deletes else self.is_own_parking
         leases = set(filter(is_over, self._target.leases())) - self._source_leases
         self.done.deleted += self.found.forget_leased(leases)
@@ -317,7 +335,7 @@ def _parking_leases(owner: str) -> range:
 
 @contextmanager
 def trial_lease(side: Side) -> Iterator[int]:
-    """Holds a lease without keys. After an interruption it ends by itself."""
+    """Grants a short lease without keys for the block. After an interruption it expires by itself."""
     lease = secrets.randbits(62) + 1
     side.grant({lease: _TRIAL_SECONDS})
     yield lease
@@ -360,8 +378,8 @@ def warn_of_ended(count: int, source: str, warn: Callable[[str], None]) -> None:
 def oldest_kept(revision: int) -> int:
     """Returns the oldest revision that clients may read in the target, if the source is at `revision`.
 
-    A client that has seen everything in the source resumes its watch at the next revision. It has to be told
-    that this one is compacted, too. Otherwise it would miss what differs in the target.
+    A client that has seen everything in the source resumes its watch at the next revision. The client must be
+    told that this revision is compacted too. Otherwise it would miss what differs in the target.
     """
     return revision + 2
 
