@@ -1,11 +1,11 @@
-"""Times, authors and kept paths: the bodies of their reads, and the parts of their results.
+"""The protocol for times, authors and kept paths: the bodies of requests, and the parts of their results.
 
 Knows msgpack and the numbers of the protocol; nothing of the state. Encoders trust their caller.
 
 A *row* is one key's part in a revision: `[before, after]`. `after` is a record, or a tombstone, which has
 version 0. `before` is the record that it replaced. It is None if the key was new, and then `after` has
 version 1. Otherwise None means that the record is no longer known. A *stamp* is `[revision, time, *author]`,
-with the time in milliseconds since 1970. Revisions from before the cluster began to record have none.
+with the time in milliseconds since 1970. Revisions from before the cluster began to record have no stamp.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ BY_REVOKE: Final = 2  # the author ended a lease
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 _STEP: Final = INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, 0, 0, 0))[:2]
 
-LOST_TEXT: Final = "a restore has lost"  # after DOUBT_TEXT, for a time between a backup and its restore
+LOST_TEXT: Final = "a restore has lost"  # follows DOUBT_TEXT if the time is between backup and restore
 
 
 class Author(NamedTuple):
@@ -45,8 +45,12 @@ class Author(NamedTuple):
     message: str = ""
 
     def is_called(self, name: str) -> bool:
-        """One word of the client's name is enough: the command line calls itself "assent del by alice"."""
-        if name == "lease expired":  # the log's name for these. A user of that name is found as USER/KEY
+        """Whether `name` matches this author.
+
+        One word of the client's name is enough, since the command line calls itself "assent del by alice".
+        """
+        # The history shows expiries under this name. A user with the same name can be found as USER/KEY.
+        if name == "lease expired":
             return self.cause == BY_EXPIRY
         return name in (self.user, self.client, f"{self.user}/{self.key}", *self.client.split())
 
@@ -56,7 +60,7 @@ def is_purged(version: Any) -> bool:
 
 
 def wrong_clocks(offsets_ms: Mapping[str, int]) -> list[str]:
-    """Returns the nodes whose clocks agree with no majority of these. Of two that differ, those are both."""
+    """Returns the nodes whose clocks agree with no majority. If there are two and they differ, both."""
 
     def agreeing(own_ms: int) -> int:
         return sum(abs(other_ms - own_ms) <= codes.MAX_SKEW_MS for other_ms in offsets_ms.values())
@@ -132,7 +136,7 @@ def stamps_body(versions: Iterable[tuple[bytes, int]]) -> bytes:
 
 
 def kept_paths_body() -> bytes:
-    """The result is `[OK, revision, time at which recording began or 0, paths]`.
+    """Asks for the kept paths. The result is `[OK, revision, time at which recording began or 0, paths]`.
 
     Each path is `[path, seconds, max_bytes, size_bytes, revisions, floor, oldest time]`. If lower bounds are
     pending, `seconds`, `max_bytes` and the seconds until they take effect follow.
@@ -149,8 +153,10 @@ def would_drop_body(path: bytes, seconds: int, max_bytes: int) -> bytes:
 
 
 def from_kept(body: bytes) -> bytes:
-    """Wraps an encoded short RANGE or CHILDREN. A compacted revision is then read from a kept path that
-    contains the whole range."""
+    """Wraps an encoded short RANGE or CHILDREN, so that it can read a compacted revision.
+
+    The revision is then read from a kept path that contains the whole range.
+    """
     return _wrapped(body, 0, codes.FROM_KEPT)
 
 
@@ -162,8 +168,11 @@ def time_body(time_ms: int) -> bytes:
 
 
 def step_body(before_ms: int, after_ms: int, since_ms: int) -> bytes:
-    """The leader's clock has stepped. `since_ms` is `before_ms`, unless this step takes an earlier one back.
-    Then it is the time before that one."""
+    """Encodes that the leader's clock has jumped from `before_ms` to `after_ms`.
+
+    `since_ms` equals `before_ms`, unless this jump reverses an earlier one. Then it is the time before the
+    earlier jump.
+    """
     return INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, before_ms, after_ms, since_ms))
 
 
@@ -172,7 +181,7 @@ def is_step(body: bytes) -> bool:
 
 
 def version_body(version: int, time_ms: int) -> bytes:
-    """Raises the cluster version, and begins to record."""
+    """Encodes the command that raises the cluster version, and starts recording times and authors."""
     return INTERNAL_BYTE + _pack((codes.RAISE_VERSION, version, time_ms))
 
 
@@ -181,5 +190,8 @@ def name_body(session_id: int, user: str, client: str, host: str) -> bytes:
 
 
 def age_body(from_ms: int, to_ms: int) -> bytes:
-    """It has no effect unless the kept paths have the age `from_ms`."""
+    """Encodes the command that ages the kept paths to `to_ms`.
+
+    It has no effect unless their age is `from_ms`.
+    """
     return INTERNAL_BYTE + _pack((codes.AGE_KEPT, from_ms, to_ms))
