@@ -1,7 +1,7 @@
 """One row for each alarm and each finding: how long its cause has to last, and what an operator should do.
 
-Nodes, `doctor` and the web UI all read it. The worst comes first. docs/operations.md has a section about each
-alarm.
+Nodes, `doctor` and the web UI all read it. The rows are ordered from the worst to the mildest.
+docs/operations.md has a section about each alarm.
 """
 
 from __future__ import annotations
@@ -12,23 +12,27 @@ from kvstore.protocol_codes import NO_TLS_TEXT
 
 
 class AlarmCause(NamedTuple):
-    """What is wrong at this moment, as the owner of the facts yields it. If it lasts, it becomes an alarm."""
+    """A fault at this moment, from the component that observes it. If it lasts, it becomes an alarm."""
 
-    name: str  # of a row that has `alarm_after_seconds`
+    name: str  # the key of a row in REMEDIES that has `alarm_after_seconds`
     subject: str  # the node or limit that it is about, or "" for the cluster
-    text: str  # the same words on all nodes
+    text: str  # the description, which must be the same on all nodes
 
 
 class Remedy(NamedTuple):
-    """In the texts, {subject} is the node's name, {peer} its peer endpoint, and {revision} the newest one."""
+    """How to present an alarm or finding, and what to do about it.
+
+    In the texts, {subject} is the node's name, {peer} its peer endpoint, and {revision} the newest revision.
+    """
 
     level: str  # "bad": the cluster does not serve as it should. "warning": it serves, but needs a person
     title: str
     advice: str
     command: str = ""
-    to_doctor: str = ""  # in place of a command: the words that lead to `assent doctor`, which omits them
-    alarm_after_seconds: float | None = None  # None: a finding of clients, which no node raises
-    public_text: str = ""  # if the alarm names users or archives: what those who may not operate read
+    # Used instead of `command`: a sentence that introduces `assent doctor`. The doctor itself omits it.
+    to_doctor: str = ""
+    alarm_after_seconds: float | None = None  # None if only clients detect this, and no node raises it
+    public_text: str = ""  # replaces a text that names users or archives, for those who may not operate
 
 
 REMEDIES: Final = {
@@ -91,7 +95,7 @@ REMEDIES: Final = {
         "The disk of {subject} is nearly full: puts are refused",
         "Make room on that disk, or delete keys and then discard their history:",
         "assent compact {revision} --log",
-        alarm_after_seconds=10.0,  # a snapshot that frees space may take less
+        alarm_after_seconds=10.0,  # a snapshot may free the space within this time
     ),
     "memory_low": Remedy(
         "bad",
@@ -170,7 +174,7 @@ REMEDIES: Final = {
     ),
     "cut_link": Remedy(
         "warning",
-        "",  # the cause says who cannot hear whom
+        "",  # no title: the finding's cause says who cannot hear whom
         "Both run, and others hear {subject}. So look at the network between these machines:",
         "assent member list",
     ),
@@ -243,7 +247,7 @@ REMEDIES: Final = {
         "The clock of {subject} differs from the others",
         "Set the clock of that machine, and let a service such as chrony keep it right.",
         to_doctor="This shows the differences:",
-        alarm_after_seconds=30.0,  # a machine that has just started sets its clock sooner
+        alarm_after_seconds=30.0,  # a newly started machine sets its clock within this time
     ),
     "quota_near": Remedy(
         "warning",
@@ -277,7 +281,8 @@ REMEDIES: Final = {
 def remedy_name(alarm_name: str, subject: str, text: str) -> str:
     """Returns the row of REMEDIES for an alarm. `insecure` and `limit_near` have two causes each.
 
-    Their names are released, and a status has no further field for an alarm. So the words tell them apart.
+    The names of alarms are public and cannot change, and a status has no other field for the cause. So the
+    subject or the text tells the causes apart.
     """
     if alarm_name == "limit_near" and subject in ("quota_bytes", "quota_keys"):
         return "quota_near"
