@@ -1,7 +1,8 @@
-"""What the leader of a cluster that repairs itself changes next. Pure.
+"""Decides the next membership change of a leader whose cluster repairs itself. Pure.
 
-Each step is one ordinary change of the members, which the core may still refuse. All that a later leader has
-to know is in the members' notes, so a step never depends on an earlier leader's memory.
+Each step is one ordinary membership change, which the core may still refuse. Everything that a later leader
+needs is in the notes, small records stored with each member's address in the configuration. So a step never
+depends on an earlier leader's memory.
 """
 
 from __future__ import annotations
@@ -19,37 +20,36 @@ DAY_SECONDS: Final = 86_400
 
 
 class ClusterView(NamedTuple):
-    """All that the leader knows."""
+    """Everything that the leader knows, as the input of steps()."""
 
-    now: Configuration  # committed, and not joint
+    now: Configuration  # the current configuration, which is committed and not joint
     cluster_id: int
-    hellos: Sequence[Hello]  # what was said lately, with the leader's own words
+    hellos: Sequence[Hello]  # the recent reports of all nodes, including the leader's own
     healthy: Set[str]  # members that answer the leader, and whose state is not in doubt
     caught_up: Set[str]  # learners that have all committed entries
     quiet: Set[str]  # members that have not answered for some seconds
     overdue: Set[str]  # members that have not answered for --spare-after-seconds
     unix_seconds: int
-    hold: Hold | None = None  # why this leader repairs nothing; None: it does
-    founders: tuple[str, ...] = ()  # in its settings
-    seeds: Set[str] = frozenset()  # those founders, or else the nodes that answer at its list of seeds
+    hold: Hold | None = None  # why this leader makes no repairs; None if it does
+    founders: tuple[str, ...] = ()  # the founders in the leader's settings
+    seeds: Set[str] = frozenset()  # those founders, or else the nodes that answer at the leader's seeds
 
 
 class Step(NamedTuple):
-    event: str  # for the log; empty if only notes change
+    event: str  # the name to log; empty if only the members' notes change
     detail: str
     target: Configuration
-    renewed: tuple[str, ...] = ()  # members whose acknowledgements count no more
+    renewed: tuple[str, ...] = ()  # members whose earlier acknowledgements the leader must forget
 
 
 def steps(view: ClusterView) -> Iterator[Step]:
-    """Yields the changes that are due, the most urgent first. Only the first that the core accepts is
-    made."""
+    """Yields the changes that are due, most urgent first. Only the first that the core accepts is made."""
     notes = _notes(view)
     if view.now.retiring or not notes:
         return
     yield from _returns(view, notes)
     if view.hold is not None:
-        yield from _progress(view, notes)  # of a rebuild that an operator has asked for
+        yield from _progress(view, notes)  # finish a rebuild that an operator has asked for
         return
     if (step := _change(view.now, notes)) != view.now:
         before, wanted = _wanted(view.now), _wanted(step)
@@ -63,12 +63,15 @@ def steps(view: ClusterView) -> Iterator[Step]:
 
 
 def holds(view: ClusterView) -> dict[str, Hold]:
-    """Why the nodes that want a place do not get it now, by name."""
+    """Returns, by name, why each node that asks to be admitted is not admitted now."""
     return {hello.name: hold for hello, hold in _applicants(view) if hold is not None}
 
 
 def applicant_for(now: Configuration, cluster_id: int, hellos: Sequence[Hello], name: str) -> Hello | None:
-    """The node that offers to begin again as this member. Its own damaged data goes before a namesake."""
+    """Returns the node that asks to be admitted, or rebuilt, as the member `name`.
+
+    A node with that member's damaged data is preferred to another node of the same name.
+    """
     offers = [hello for hello in hellos if hello.name == name and _wants_place(now, cluster_id, hello)]
     return min(offers, key=lambda hello: hello.storage_id != storage_in(now, name), default=None)
 
@@ -77,7 +80,7 @@ def _wants_place(now: Configuration, cluster_id: int, hello: Hello) -> bool:
     known = storage_in(now, hello.name)
     if hello.cluster_id not in (0, cluster_id) or hello.offered_id in (0, known):
         return False
-    # A node may take itself for replaced because a deposed leader has told it an old configuration.
+    # A node may wrongly believe that it was replaced, because a deposed leader sent it an old configuration.
     return hello.state is not State.REPLACED or hello.storage_id != known
 
 
@@ -94,14 +97,14 @@ def _hold(view: ClusterView, hello: Hello) -> Hold | None:
     if name in now.removed:
         return Hold.REMOVED
     others = [each for each in _members_heard(view).values() if each.name == name and each is not hello]
-    if others:  # the last words of a node that has just ended are remembered for a moment
+    if others:  # the name's owner still runs, or its last hello has not expired yet
         return Hold.NAME_IN_USE if name in view.healthy else Hold.BUSY
     if view.hold is not None or hello.no_repair:
         return view.hold or Hold.OFF
     if not hello.is_reached:
         return Hold.UNREACHED
     if hello.asks != view.cluster_id:
-        return Hold.BUSY  # it has not heard yet that this node leads
+        return Hold.BUSY  # the node has not heard yet that this node leads
     if now.retiring and now.incoming & view.quiet:
         return Hold.STUCK
     if name not in now.members:
@@ -125,7 +128,10 @@ def _hold(view: ClusterView, hello: Hello) -> Hold | None:
 
 
 def _is_counted(note: Note, hello: Hello) -> bool:
-    """A retired name that returns without data was scaled down, which says nothing against its disk."""
+    """Whether this rebuild counts towards the limit of one a day.
+
+    A retired member that returns empty was scaled down, which is no sign of a bad disk.
+    """
     return not (note.retired and hello.state is State.EMPTY)
 
 
@@ -138,10 +144,15 @@ def _wanted(configuration: Configuration) -> int:
 
 
 def _notes(view: ClusterView) -> dict[str, Note]:
-    """The notes as they should be. A --voters counts when it changes, so that a restart undoes no command."""
+    """Returns the members' notes as they should be.
+
+    A member's --voters setting takes effect only when it changes, so that a restart does not undo an
+    operator's command.
+    """
     now = view.now
     notes = {name: note_of(address) for name, address in now.addresses.items()}
-    # An operator's promotion may be called off, so its higher number counts only once the node votes.
+    # An operator's promotion may be cancelled, so it raises the wanted number of voters only once the node
+    # votes.
     wanted = wanted_voters(now.addresses, now.voters) or _wanted(now)
     if view.hold is not None:
         return notes if wanted else {}
@@ -174,7 +185,7 @@ def _change(
     voters: Set[str] | None = None,
     places: Mapping[str, str] = {},
 ) -> Configuration:
-    """A configuration with these notes, voters and addresses. A new name becomes a learner."""
+    """Returns a configuration with these notes, voters and addresses. A new name becomes a learner."""
     voters = now.voters if voters is None else voters
     addresses = {name: with_note(places.get(name) or now.addresses[name], notes[name]) for name in notes}
     learners = (now.members | addresses.keys()) - voters
@@ -194,7 +205,10 @@ def _address(now: Configuration, hello: Hello, storage_id: int) -> str:
 
 
 def _returns(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
-    """Members that have come back, or have moved. Any leader notes that, so that it can reach them."""
+    """Yields steps that record retired members that are back, and members with a new address.
+
+    A leader does this even if it makes no repairs, so that it can reach them.
+    """
     now = view.now
     for name, hello in sorted(_members_heard(view).items()):
         note = notes[name]
@@ -209,12 +223,13 @@ def _returns(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
 
 
 def _give_place(view: ClusterView, notes: Mapping[str, Note], hello: Hello) -> Step:
-    """The node becomes a learner with a new storage id. From then on, its old data counts for nothing."""
+    """Returns the step that makes the node a learner with a new storage id. Its old data no longer counts."""
     now, name = view.now, hello.name
     places = {name: _address(now, hello, hello.offered_id)}
     if name not in notes:
         any_note = notes[min(notes)]
-        # Its --voters is recorded and not followed: one new machine must not take the votes of the others.
+        # The new node's --voters is recorded but not obeyed: one new machine must not demote the other
+        # voters.
         note = Note(_settled(notes), any_note.setting, hello.voters, founder=name in view.founders, auto=1)
         target = _change(now, {**notes, name: note}, places=places)
         return Step("member_admitted", f"member={name} peer={hello.endpoint}", target)
@@ -254,7 +269,8 @@ def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
             elif name in lost:
                 changed[name] = note._replace(auto=1, lent=name in unfit)
             if len(now.voters) > wanted and view.seeds and name not in voters | view.seeds | unfit:
-                changed[name] = changed[name]._replace(founder=0)  # or it would take a seed's vote next
+                # Clear the founder flag, or this learner would next replace a seed as a voter.
+                changed[name] = changed[name]._replace(founder=0)
         detail = f"promoted={','.join(gained) or 'none'} demoted={','.join(lost) or 'none'}"
         yield Step("votes_moved", detail, _change(now, changed, voters=voters))
 
@@ -262,7 +278,7 @@ def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
 def _retirements(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
     now, running = view.now, {hello.name for hello in view.hellos}
     if len(now.voters) < _settled(notes):
-        return  # the learner is needed, so its silence has to raise an alarm
+        return  # voters are too few, so a silent learner must raise an alarm and not be retired
     for name in in_order((now.learners - now.incoming - running) & view.overdue & notes.keys()):
         if is_auto(now.addresses[name]) and not notes[name].retired:
             target = _change(now, {**notes, name: notes[name]._replace(retired=1, rebuilding=0)})

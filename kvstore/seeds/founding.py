@@ -1,9 +1,11 @@
-"""What a node without usable data does next: wait, promise, found a cluster, or join one. Pure.
+"""Decides what a node without usable data does next: wait, promise, found a cluster, or join one. Pure.
 
-A cluster is founded in three steps:
+To found a cluster is to bootstrap it, and the founders are its initial members. Nodes report their state to
+each other in Hello messages. A cluster is founded in three steps:
 1. The first founder syncs a plan: a random cluster id, and the storage id of each founder.
-2. Every other founder that sees no reason against it syncs the same plan. That is its promise.
-3. With all promises, the first founder makes its data directory. The others make theirs when they hear of it.
+2. Every other founder that has no objection syncs the same plan. That is its promise.
+3. Once all have promised, the first founder makes its data directory. The others make theirs when they hear
+   of it.
 
 Each step needs all founders to be empty, and no known node to have data. docs/decisions has the assumptions.
 """
@@ -19,39 +21,43 @@ from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
 from kvstore.seeds.sources import SourceEnd, conflict
 
-# Members call every second, and connect again within two. So the founders hear those that reach them.
+# How long founders listen for an existing cluster. Its members call every second, and reconnect within two,
+# so every member that can reach a founder is heard in this time.
 LISTEN_SECONDS: Final = 4.0
-FIRST_START_SECONDS: Final = 0.5  # see View.is_first_start
-SILENT_SEED_SECONDS: Final = 15.0  # for seeds that are no founders: they may never start
-SELF_CALL_SECONDS: Final = 1.5  # a node knows by then whether a seed leads to itself
+FIRST_START_SECONDS: Final = 0.5  # the listening time instead if View.is_first_start is set
+SILENT_SEED_SECONDS: Final = 15.0  # the listening time if a seed is silent; a non-founder may never start
+SELF_CALL_SECONDS: Final = 1.5  # the time in which a node learns whether a seed is its own address
 _KEY: Final = ", and have the same cluster.key or none"
 _MOUNTED: Final = ". If this node has had data, check first that its volume is mounted"
 
 
 class View(NamedTuple):
-    """All that the node knows."""
+    """Everything that the node knows, as the input of decide()."""
 
     own: Hello
-    others: Sequence[Hello] = ()  # what was said lately
-    at_seeds: Mapping[str, Sequence[str]] = {}  # see Neighbours.at_seeds()
+    others: Sequence[Hello] = ()  # the recent hellos of other nodes
+    # The nodes that answer at each seed; see Neighbours.at_seeds().
+    at_seeds: Mapping[str, Sequence[str]] = {}
     listened_seconds: float = 0.0
-    witnesses: Mapping[str, int] = {}  # nodes that had data when they were last heard, and of which cluster
+    witnesses: Mapping[str, int] = {}  # the cluster id of each node that had data when last heard
     named: tuple[str, ...] = ()  # the founders in the settings
     asked: tuple[str, ...] = ()  # the founders of a `cluster init` at this node
-    is_list: bool = False  # each seed is known to stand for one host
-    new_id: int = 0  # random, for a plan
-    served: int = 0  # the cluster whose data this process has had, before its path led elsewhere
+    is_list: bool = False  # each seed is known to be exactly one host
+    new_id: int = 0  # a random cluster id, in case this node proposes a plan
+    # The cluster whose data this process had before its data directory changed, as by an unmount. 0 if none.
+    served: int = 0
     may_found: bool = True
-    lacks_room: str = ""  # why its disk could not take the cluster's data
-    is_namesake: bool = False  # lately, it has run beside the member of its name
-    ends: Mapping[str, SourceEnd] = {}  # of the founders' sources, as far as they have told them
-    is_first_start: bool = False  # one command starts all nodes on this machine, and has never done so before
+    lacks_room: str = ""  # why the disk is too small for the cluster's data; empty if it is not
+    is_namesake: bool = False  # a member with this node's name was recently seen running
+    # Where each founder's --restore-from source ends, as far as the founders have reported it.
+    ends: Mapping[str, SourceEnd] = {}
+    is_first_start: bool = False  # One command is starting all nodes on this machine, for the first time.
 
 
 class Wait(NamedTuple):
     reason: str
     needs_operator: bool = True
-    voids_restore: bool = False  # what was restored meanwhile is from a wrong source
+    voids_restore: bool = False  # discard what was restored so far, since it came from a wrong source
 
 
 class Promise(NamedTuple):
@@ -60,27 +66,32 @@ class Promise(NamedTuple):
 
 class Found(NamedTuple):
     cluster_id: int
-    members: dict[str, str]  # their addresses
+    members: dict[str, str]  # the address of each member
 
 
 class Join(NamedTuple):
-    """Data that the node has is moved aside first."""
+    """Join the cluster. Any data that the node has is moved aside first."""
 
     cluster_id: int
     members: dict[str, str]  # empty unless the cluster begins with an empty log
 
 
 class Redraw(NamedTuple):
-    """The offered storage id has been used, as when the pending identity is from a copy of a volume. It needs
-    a new one."""
+    """Draw a new storage id.
+
+    The offered id was already used, as happens if the node's pending identity comes from a copy of a volume.
+    """
 
 
 Decision = Wait | Promise | Found | Join | Redraw
 
 
 def cluster_to_ask(own: Hello, others: Sequence[Hello]) -> int:
-    """The cluster in which this node may get a place: the one of its data, or else the only one that is
-    led."""
+    """Returns the id of the cluster that this node may ask to join, or 0.
+
+    The cluster must have a leader. It is the cluster of the node's data, or, for an empty node, the only
+    cluster with a leader.
+    """
     led = {hello.cluster_id for hello in others if hello.leads}
     if own.cluster_id:
         return own.cluster_id if own.cluster_id in led else 0
@@ -88,7 +99,7 @@ def cluster_to_ask(own: Hello, others: Sequence[Hello]) -> int:
 
 
 def why_not_ask(view: View) -> Wait | None:
-    """Returns why the node does not ask a leader that it hears for a place."""
+    """Returns a reason not to ask the leader to admit this node, or None if there is no such reason."""
     own = view.own
     cluster_id = cluster_to_ask(own, view.others)
     leaders = [hello for hello in view.others if hello.leads and hello.cluster_id == cluster_id]
@@ -103,7 +114,8 @@ def why_not_ask(view: View) -> Wait | None:
         return Wait(view.lacks_room)
     if own.state is not State.EMPTY or len(view.at_seeds) != 1:
         return None
-    # A node whose seed is itself stands for a cluster of its own, unless it has founded the caller's.
+    # A node whose only seed is itself is meant to be a cluster of its own, unless it was the sole founder of
+    # the cluster that calls it.
     addresses = max(leaders, key=lambda hello: hello.committed_index).configuration.addresses
     if {name for name, address in addresses.items() if note_of(address).founder} == {own.name}:
         return None
@@ -120,7 +132,10 @@ def why_not_ask(view: View) -> Wait | None:
 
 
 def admission(own: Hello, others: Sequence[Hello]) -> Wait | Join | Redraw | None:
-    """Returns what follows from the words of the leader; None if there is none to ask."""
+    """Decides from the leader's hello whether this node may join.
+
+    Returns None if there is no leader to ask.
+    """
     cluster_id = cluster_to_ask(own, others)
     leaders = [hello for hello in others if hello.leads and hello.cluster_id == cluster_id]
     if not leaders:
@@ -171,7 +186,7 @@ def decide(view: View) -> Decision:
 
 
 def founders_of(view: View) -> tuple[str, ...] | Wait:
-    """Returns the founders' names, sorted."""
+    """Returns the founders' names, sorted, or the reason why they are not known yet."""
     if view.named:
         return view.named
     asked = [hello.founders for hello in view.others if hello.is_init] + ([view.asked] if view.asked else [])
@@ -204,7 +219,7 @@ def _hosts_of_seeds(view: View) -> tuple[str, ...] | Wait:
 
 
 def _founded(view: View, plan: Plan, clusters: set[int]) -> Join | None:
-    """A founder takes its place as a voter once the first one has made the cluster."""
+    """Returns a Join for a founder once the first founder has created the planned cluster, else None."""
     own = view.own
     made = [hello for hello in view.others if hello.cluster_id == plan.cluster_id and hello.committed]
     if not made or (clusters != {plan.cluster_id} and not any(hello.leads for hello in made)):
@@ -272,7 +287,7 @@ def _beside_data(view: View, clusters: set[int]) -> str:
 
 
 def _all_founders(view: View, founders: tuple[str, ...]) -> list[Hello] | Wait:
-    """Returns what all founders have said, with the one that proposes first."""
+    """Returns the hellos of all founders, the proposer's first, or the reason to wait."""
     name = view.own.name
     heard = [hello for hello in (view.own, *view.others) if hello.name in founders]
     names = [hello.name for hello in heard]
@@ -308,7 +323,8 @@ def _agree(view: View, heard: list[Hello]) -> Decision:
     plan = first.promise
     is_current = plan is not None and (plan.names, plan.storage_ids) == (names, storage_ids)
     if first is own and not (plan and is_current and all((each.promise or plan) <= plan for each in heard)):
-        last_round = max(each.promised_round for each in heard)  # a peer may name the largest that fits
+        # A peer may send the maximum, hence min() below.
+        last_round = max(each.promised_round for each in heard)
         plan = Plan(min(last_round + 1, MAX_INTEGER), view.new_id, names, storage_ids)
     elif plan is None or not is_current:
         return Wait(f"{own.name} waits for {first.name} to propose a cluster", False)
@@ -334,8 +350,11 @@ def _for_sources(view: View, names: tuple[str, ...]) -> Wait | None:
 
 
 def _promise(own: Hello, plan: Plan) -> Promise | Wait:
-    """An earlier plan may have been carried out unheard. It is given up only if it cannot have had a
-    leader."""
+    """Promises `plan`, unless an earlier promise forbids it.
+
+    The earlier plan may have been carried out without this node hearing of it. So the node abandons that plan
+    only if its cluster cannot have had a leader.
+    """
     before = own.promise
     if before is None:
         return Promise(plan)
