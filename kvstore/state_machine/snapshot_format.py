@@ -23,7 +23,7 @@ programs that know no users refuse. Its header has three more items: `users_revi
 number of users. The users follow in arrays of up to 128, each encoded as in the answer to a USERS read. Each
 lease and each session ends with the number of its user, 0 for none.
 
-A store that was restored from a backup writes version 5. Its header has those of version 4 and two more
+A store that was restored from a backup writes version 5. Its header has the items of version 4 and two more
 items: `awaits_raise` and `id_offset`. Leases and sessions have their user only if `users_revision` is not 0.
 
 A store of cluster version 3 writes version 6. Its header has one more item than that of version 5: the
@@ -35,7 +35,8 @@ the last revision without a stamp. The cluster version is 0 if it is below 3, an
 limits and quotas follows. The items that `history/snapshot_items.py` describes come after the sessions.
 
 A store of cluster version 4 writes version 8. It differs from version 7 only in these two numbers, and in its
-last item. The header's fingerprint covers what version 7 has, and the last item has that of the whole state.
+last item. The header's fingerprint covers what version 7 has, and the last item has the fingerprint of the
+whole state.
 
 A store of cluster version 5 writes version 9. Right after the header, it has one item for each session, in
 their order: `[[sequence, checksum of the command], …]`. All the rest is as in version 8, so a node can make
@@ -67,17 +68,17 @@ WITH_OLD_RULES: Final = 5
 NEVER_RESTORED: Final = 4
 WITHOUT_USERS: Final = 3
 BATCH_BYTES: Final = 64 << 10  # of keys and values in one slice, or one record if that is larger
-MAX_IDLE_SLICES: Final = 16  # the most store slices that one step reads without output: 1 to 2 ms
+MAX_IDLE_SLICES: Final = 16  # yield after this many store slices without output, about 1 to 2 ms
 _RECORD_OVERHEAD_BYTES: Final = 32
-_MAX_BUFFER_BYTES: Final = 64 << 20  # of one item, when read back
-BATCH_LEASES: Final = 1024  # in one slice
+_MAX_BUFFER_BYTES: Final = 64 << 20  # the largest item that the reader accepts
+BATCH_LEASES: Final = 1024  # leases in one slice
 BATCH_USERS: Final = 128
 
 SessionState = tuple[int, bytes, bytes, int, Sequence[tuple[int, bytes]], int]
 """(session id, nonce, result of the opening, floor, the remembered results by sequence, owner)"""
 
 Checksums = Sequence[tuple[int, int]]
-"""Of the commands whose results a session remembers, by sequence."""
+"""(sequence, checksum) of each command whose result a session remembers."""
 
 _OWNER: Final = -1  # the last field of a LeaseState and of a SessionState
 
@@ -103,10 +104,10 @@ class StateHeader(NamedTuple):
     revision: int
     compact_revision: int
     reserved: int  # always 0
-    fingerprint: int  # of the whole state
-    key_count: int  # of the records that are current
+    fingerprint: int  # a checksum of the whole state
+    key_count: int  # current keys, without older versions
     session_count: int
-    time_ms: int  # of the leases
+    time_ms: int  # the cluster's time, by which leases are measured
     lease_count: int
     # Only from version 4 on:
     users_revision: int = 0  # 0: there never were users
@@ -163,7 +164,7 @@ def encode_state(
 ) -> Iterator[bytes]:
     """Yields the slices of a snapshot, and an empty slice after much work without output.
 
-    `slices` have the versions in order. How many come at a time makes no difference to the snapshot.
+    `slices` yields the versions in order. How they are grouped makes no difference to the snapshot.
     """
     has_users = header.users_revision > 0
     yield encode_header(header)
@@ -206,7 +207,7 @@ class Contents(NamedTuple):
 
 
 def header_of(data: bytes) -> StateHeader:
-    """`data` is the first kilobyte of a snapshot, or more. Raises CorruptState."""
+    """Decodes the header from `data`, a snapshot's first kilobyte or more. Raises CorruptState."""
     unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=_MAX_BUFFER_BYTES)
     try:
         unpacker.feed(data)
@@ -217,7 +218,7 @@ def header_of(data: bytes) -> StateHeader:
 
 
 def contents_of(data: bytes) -> Contents:
-    """Takes the same as header_of()."""
+    """Returns the index, revision and key count from the start of a snapshot. See header_of()."""
     state = header_of(data)
     return Contents(state.applied_index, state.revision, state.key_count)
 
@@ -225,7 +226,7 @@ def contents_of(data: bytes) -> Contents:
 class StateReader:
     """Reads a snapshot as its bytes come, and passes on the contents. Owned by one restorer.
 
-    Arrays are unpacked as tuples, as records are. So a batch is passed on without a look at each record.
+    Arrays are unpacked as tuples, as records are. So a batch is passed on without converting each record.
     """
 
     def __init__(
@@ -237,9 +238,12 @@ class StateReader:
         take_session: Callable[[SessionState, Checksums], None],
         take_history: Callable[[Any], bool],
     ) -> None:
-        """Users come first, each in the form of user_item(), then the leases, and then the versions in key
-        order, all in batches. The sessions follow, and the items of the history, until `take_history` returns
-        False."""
+        """Takes the callbacks that receive the contents.
+
+        Users come first, each in the form of user_item(), then the leases, and then the versions in key
+        order, all in batches. The sessions follow, and then the items of the history, until `take_history`
+        returns False.
+        """
         self._unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=_MAX_BUFFER_BYTES)
         self._begin = begin
         self._take_users = take_users
@@ -249,10 +253,11 @@ class StateReader:
         self._take_history = take_history
         self._more_history = False
         self._header: StateHeader | None = None
-        self.rules = Rules()  # of the snapshot, once they have been read
-        # The bytes that all versions have in common, from the users to the sessions, as far as they are read.
+        self.rules = Rules()  # the snapshot's limits and quotas, once they have been read
+        # The byte range, from the users to the sessions, that is the same in all format versions, as far as
+        # it has been read.
         self.common_start = self.common_end = 0
-        self._checksums: deque[Checksums] = deque()  # they wait for their sessions
+        self._checksums: deque[Checksums] = deque()  # read before their sessions, and kept until those come
         self._checksums_left = 0
         self._users_left = 0
         self._leases_left = 0
@@ -304,7 +309,7 @@ class StateReader:
             self._leases_left -= len(item)
             self._take_leases([self._with_owner(lease) for lease in item])
         elif self._more_versions:
-            self._more_versions = bool(item)  # an empty batch is the end of them
+            self._more_versions = bool(item)  # an empty batch ends the versions
             if item:
                 self._take_versions(item)
             self.common_end = self._unpacker.tell()
@@ -318,7 +323,7 @@ class StateReader:
             raise CorruptState("something follows the last session")
 
     def _with_owner(self, item: Any) -> Any:
-        """Leases and sessions have no owner in a snapshot without users."""
+        """Appends the owner 0 to a lease or session from a snapshot without users, which stores no owners."""
         assert self._header is not None, "a header has come"
         return item if self._header.users_revision else (*item, 0)
 

@@ -80,11 +80,11 @@ from kvstore.watch.hub import WatchHub
 from raft.state_machine import BaseStateMachine, LongAnswer
 
 # A put takes 5 to 10 microseconds, and a microsecond for each kilobyte of its old and new value.
-UNASKED_PUTS: Final = 64  # applied before is_time_up() is called; fewer if there are many watchers
-UNASKED_BYTES: Final = 256 << 10  # that they may touch: requests, results and overwritten values
-_KEY_BYTES: Final = UNASKED_BYTES // UNASKED_PUTS  # a put, or a look at a key, counts as this many
-FEW_WATCHES: Final = 4  # of one key: notifying this many costs as much as a put
-MAX_RESULTS_BYTES: Final = 4 << 20  # of one call of apply_some(), and one result more
+UNASKED_PUTS: Final = 64  # puts between two calls of is_time_up(); fewer with many watchers
+UNASKED_BYTES: Final = 256 << 10  # bytes of requests, results and old values between two such calls
+_KEY_BYTES: Final = UNASKED_BYTES // UNASKED_PUTS  # the cost of a put or a key lookup, in bytes
+FEW_WATCHES: Final = 4  # notifying this many watches of a key costs as much as a put
+MAX_RESULTS_BYTES: Final = 4 << 20  # apply_some() stops once its results have reached this size
 
 _NEED_HISTORY: Final = frozenset(code for code, row in WRITES.items() if row.needs_history)
 _OF_TIME: Final = (BEGIN_HISTORY, TELL_TIME, CLOCK_STEPPED)
@@ -117,7 +117,7 @@ class StoreMachine(BaseStateMachine):
     """Implements raft's StateMachine; owned by one applier. Its `watch_hub` is the applier's announcer."""
 
     # Changes whenever fingerprints are computed in another way, or a command has another effect. A new
-    # cluster version is no such change: it holds only on nodes that all know it.
+    # cluster version needs no change here, because it takes effect only once all nodes know it.
     fingerprint_version: Final = 8
 
     def __init__(
@@ -128,21 +128,21 @@ class StoreMachine(BaseStateMachine):
         max_scanned_versions: int = MAX_SCANNED_VERSIONS,
         now_ms: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`now_ms` is the cluster's clock. It only lets reads refuse a time, and no command depends on it."""
+        """`now_ms` is the cluster's clock. Only reads use it, to refuse a time; no command depends on it."""
         self.watch_hub = watch_hub
         self.applied_index = 0  # every entry up to here was applied, once
-        self.other_commands = 0  # commands other than puts; each may have created very many objects
-        self.history_limit_bytes = 0  # of this node's compaction policy, only for its status
+        self.other_commands = 0  # counts commands other than puts; each may create very many objects
+        self.history_limit_bytes = 0  # this node's compaction limit; used only for the status
         self._store = Store()
         self.sweeper = Sweeper(self._store)
         self.repacking = Repacking()
         self._sessions = sessions if sessions is not None else Sessions()
-        self.users = Users()  # others may read them; a restored snapshot replaces them
-        self.leases = Leases()  # LeaseExpiry reads them
+        self.users = Users()  # other objects may read this; a restored snapshot replaces it
+        self.leases = Leases()  # read by LeaseExpiry
         self.history = History(self.users, self._sessions)
         self.numbering = NEVER_RESTORED
         self.cluster_version = FIRST_CLUSTER_VERSION
-        self.raised_version = 0  # not replicated: the last version that came by an entry, not by a snapshot
+        self.raised_version = 0  # the last cluster version set by an entry, not a snapshot; not replicated
         self._leases = LeaseCommands(self._store, self.leases, self.users)
         self._judge = Judge(self._leases)
         self._reads = Reads(
@@ -156,15 +156,15 @@ class StoreMachine(BaseStateMachine):
             max_scanned_versions,
             now_ms,
         )
-        self._result_bytes = 0  # of all results of one call of apply_some()
-        self._unasked_bytes = 0  # that may still be touched before is_time_up() is called; below 0: it is due
+        self._result_bytes = 0  # the size of the results so far in this call of apply_some()
+        self._unasked_bytes = 0  # the work left until is_time_up() is called; negative forces the call
         self._put_bytes = 0  # the fixed cost of a put, counted in bytes; higher if there are many watchers
-        self._singly_until = 0  # entries up to this index looked like a run of plain puts, but are not
+        self._singly_until = 0  # entries up to this index cannot take the fast path for runs of puts
         self._commands = self._all_commands()
         # For an audit log: actions of operators and administrators that were not collected yet. None: there
         # is no such log. Not part of the replicated state.
         self.notes: deque[Note] | None = None
-        self._tag = b""  # of the last tagged command
+        self._tag = b""  # the user tag of the last tagged command
 
     def _all_commands(self) -> dict[int, Callable[[list[Any]], bytes]]:
         # These get only the arguments that their rows in `operations.py` name.
@@ -189,7 +189,7 @@ class StoreMachine(BaseStateMachine):
             protocol.COMPACT: self._compact,
             TXN: self._transact,
             protocol.RAISE_REVISION: self._raise_revision,
-            RAISE_RESTORED: lambda _: MALFORMED,  # none is awaited; as in releases that do not know it
+            RAISE_RESTORED: lambda _: MALFORMED,  # no restore awaits it; older releases answer the same
             protocol.CHANGE_USER: self._change_user,
             **dict.fromkeys((protocol.SWITCH_RULES, RAISE_VERSION), self._raise_version),
             **dict.fromkeys((*_OF_TIME, protocol.NAME_SESSION, protocol.AGE_KEPT), self._tell_history),
@@ -206,18 +206,22 @@ class StoreMachine(BaseStateMachine):
 
     @property
     def highest_number(self) -> int:
-        """No revision so far is higher, nor an id of a lease or session, nor a replaced cluster's raise."""
+        """An upper bound of all revisions, lease ids, session ids and replaced clusters' revision bumps."""
         offset = self._highest_offset(self.history.descent.replaced)
         return max(self._store.revision, self.applied_index + offset + len(self.leases))
 
     def _highest_offset(self, clusters: Iterable[Identity]) -> int:
-        """An origin tells how far a cluster was raised, also if this state is older than that cluster."""
-        began_ms = self.history.stamps.began_ms or LATEST_MICROSECONDS // 1000  # a later one may have begun
+        """Returns the highest id offset of this cluster and of `clusters`.
+
+        A cluster's origin reveals its offset, even if this state is older than that cluster.
+        """
+        # If no start time is recorded here, a later cluster may have one, so assume the latest possible time.
+        began_ms = self.history.stamps.began_ms or LATEST_MICROSECONDS // 1000
         return max([self.numbering.id_offset, *(origin - began_ms for _, origin in clusters)])
 
     @property
     def origin(self) -> int:
-        """The same settings found a cluster with the same id again, but not at the same time."""
+        """Tells apart clusters with the same id: when this cluster began to record, plus its id offset."""
         return (began_ms := self.history.stamps.began_ms) and began_ms + self.numbering.id_offset
 
     @property
@@ -244,17 +248,17 @@ class StoreMachine(BaseStateMachine):
         *,
         is_time_up: Callable[[], bool] = lambda: False,
     ) -> list[bytes | None]:
-        """Applies the first of these entries, until the time is up or the results have several megabytes.
+        """Applies entries from the start, until the time is up or the results have several megabytes.
 
         is_time_up() is called after UNASKED_PUTS puts, deletes of one key or short transactions, after
         UNASKED_BYTES that they touched, and after each other command. The watchers are notified first,
-        because that takes time, too. The caller pays the debt of the `sweeper`.
+        because that takes time, too. The caller must then call `sweeper.pay()` to free memory.
         """
         assert first_index == self.applied_index + 1, f"entry {first_index} after {self.applied_index}"
         joined = self._store.joined
         if self.numbering.awaits_raise:
             results = self._apply_up_to_raise(first_index, bodies)
-        elif len(bodies) == 1:  # so it makes no difference whether the time is up
+        elif len(bodies) == 1:  # a single entry is always applied, so skip the time accounting
             results = [self._apply_one(first_index, bodies[0])]
         else:
             results = self._apply_several(first_index, bodies, is_time_up)
@@ -265,7 +269,7 @@ class StoreMachine(BaseStateMachine):
         return results
 
     def _apply_up_to_raise(self, first_index: int, bodies: Sequence[bytes | None]) -> list[bytes | None]:
-        """Carries out no command of a restored store but its raise. Leaves the entries behind that."""
+        """Refuses commands in a restored store until its revision bump (the raise), and stops after that."""
         results: list[bytes | None] = []
         for index, body in enumerate(bodies, first_index):
             command = MALFORMED if body is None else decode_write(body)
@@ -279,7 +283,7 @@ class StoreMachine(BaseStateMachine):
                 self.history.sign(self._store.revision, b"", 0)
                 return [*results, _pack((OK, self._store.revision))]
             if not isinstance(command, bytes) and command[OPERATION] in (*_OF_TIME, RAISE_VERSION):
-                self._apply_one(index, body)  # the leader does not repeat these for the first writes
+                self._apply_one(index, body)  # applied anyway, since the leader will not send them again
             results.append(None if body is None else NOT_RAISED_YET)
         return results
 
@@ -306,7 +310,7 @@ class StoreMachine(BaseStateMachine):
     def _apply_puts(self, first_index: int, bodies: Sequence[bytes | None], put_bytes: int) -> list[bytes]:
         """Applies the first entries if they are a run of plain puts. Returns no results if they are not.
 
-        Entries that only look like such a run are not unpacked as one again.
+        If a run turns out not to qualify, its entries are not tried on this fast path again.
         """
         first = bodies[0]
         if first is None or first_index <= self._singly_until:
@@ -350,7 +354,7 @@ class StoreMachine(BaseStateMachine):
         return results
 
     def _apply_one(self, index: int, body: bytes | None) -> bytes | None:
-        """Applies an entry. Counts what it touched beside its body and result, or makes is_time_up() due."""
+        """Applies an entry. Charges its extra work to `_unasked_bytes`, or forces a check of the time."""
         if body is None:
             return None
         rights: Rights | None = None  # None: the command may do everything
@@ -376,13 +380,13 @@ class StoreMachine(BaseStateMachine):
             owner = self._sessions.owner_of(command[SESSION_ID])
             if owner != rights.number and not rights.may_use(owner):
                 self._unasked_bytes = -1
-                return EXPIRED  # as if there were no such session
+                return EXPIRED  # another user's session is treated as if it did not exist
         message = ""
         if self.cluster_version < CLUSTER_VERSION and self.cluster_version < needed_version(command):
             self._unasked_bytes = -1
             return self._before_raise(command, rights)
         if command[OPERATION] in _NEED_HISTORY and not self.history.is_recorded:
-            self.history.begin(self._store.revision, 1)  # no result may depend on whether this node records
+            self.history.begin(self._store.revision, 1)  # so results are the same on every node
         if command[OPERATION] == WITH_MESSAGE:
             message, command = command[FIRST_ARGUMENT:]
         result = self._apply_command(index, command, body, rights)
@@ -404,7 +408,7 @@ class StoreMachine(BaseStateMachine):
         self._leases.index, self._leases.owner = index, 0 if rights is None else rights.number
         if execute is None:
             return self._change_session(command)
-        if session_id:  # without one, a retry is carried out again
+        if session_id:  # without a session, a retry is carried out again
             checksum = command_checksum(body)
             admitted = self._sessions.admit(session_id, sequence, acknowledged_below, checksum)
             if isinstance(admitted, bytes):
@@ -420,7 +424,7 @@ class StoreMachine(BaseStateMachine):
         return result
 
     def _before_raise(self, command: list[Any], rights: Rights | None) -> bytes:
-        """As on a node that does not know the command, not even its session changes."""
+        """Answers a command that needs a later cluster version. As on older nodes, no session changes."""
         refusal = None if rights is None else self._judge.refusal(rights, command[OPERATION:])
         return refusal or early_refusal(command) or _pack((OK, self._store.revision, 0, 0))
 
@@ -457,7 +461,7 @@ class StoreMachine(BaseStateMachine):
         return _pack((OK, self._store.revision))
 
     def _moment(self) -> tuple[int, int]:
-        """Returns the revision, and the time that the leader has told last."""
+        """Returns the revision, and the time that the leader last wrote to the log."""
         return self._store.revision, self.history.doubts.told_ms
 
     def _fed_history(self) -> History:
@@ -480,7 +484,7 @@ class StoreMachine(BaseStateMachine):
     def _tell_watchers(self) -> None:
         """Notifies the watch hub and the kept paths of all new changes.
 
-        This is a part of apply(), so that no read sees a revision before history and streams know it.
+        This is part of apply(), so that no read sees a revision before the history and the streams have it.
         """
         store, hub, kept = self._store, self.watch_hub, self.history.kept
         if kept.paths:
@@ -580,7 +584,7 @@ class StoreMachine(BaseStateMachine):
         return counts_left(self._store)
 
     def kept_history(self) -> KeptHistory:
-        """Returns what the compaction policy has to know."""
+        """Returns the figures about the history that the compaction policy needs."""
         store, pinned = self._store, self.history.kept.first_pinned(self._store.oldest_revision)
         return KeptHistory(
             store.revision,
@@ -600,13 +604,13 @@ class StoreMachine(BaseStateMachine):
         return snapshot_bounds(self._store, kept, len(self.leases), self._sessions.size_bytes())
 
     def size_bytes(self) -> int:
-        """Returns the size that the quota bounds: of all keys and values. The history has its own bounds."""
+        """Returns the size of all keys and values, which the quota limits. The history has its own limits."""
         return self._store.data_bytes
 
     # -- reads -----------------------------------------------------------------------------------------
 
     def query(self, bodies: Sequence[bytes]) -> list[bytes]:
-        """Answers reads from the state as applied so far, whatever their time and size."""
+        """Answers reads from the state as applied so far, each in full, however long that takes."""
         return [whole_answer(answer) for body in bodies for answer in self.begin_query([body])]
 
     def begin_query(
@@ -617,7 +621,7 @@ class StoreMachine(BaseStateMachine):
             return [NOT_RAISED_YET] * len(bodies)
         answers = self._reads.answer(bodies, budget)
         if self._store.is_sweeping or self.sweeper.disposal is not None:
-            self.sweeper.step()  # a node without writes frees its memory, too
+            self.sweeper.step()  # so that a node without writes also frees memory
         return answers
 
     # -- snapshots -------------------------------------------------------------------------------------
@@ -673,17 +677,20 @@ class StoreMachine(BaseStateMachine):
         self.watch_hub.restart(state.store.revision)
 
     def adopt_version_4(self, time_ms: int) -> None:
-        """Raises the cluster version of a backup, as far as the members of any new cluster know it."""
+        """Raises a backup's cluster version to 4, which the members of any new cluster support."""
         self._raise_version([0, 0, 0, RAISE_VERSION, 4, time_ms])
 
     def replace_clusters(self, replaced: Iterable[Identity]) -> None:
         if self.cluster_version >= 4:
             self.history.descent.replace(replaced)
-        else:  # the snapshots of earlier versions have a place only for the height of these clusters
+        else:  # snapshots of earlier versions cannot list the clusters, so store only their id offset
             self._number(self.numbering._replace(id_offset=self._highest_offset(replaced)))
 
     def await_raise(self, replaced: Iterable[Identity] = ()) -> None:
-        """Makes this state of a backup the first of a new cluster. Drops the history, as the raise would."""
+        """Makes a backup's state await a new cluster's revision bump.
+
+        Drops the history, as the bump would.
+        """
         self.replace_clusters(replaced)
         if self._store.compact_revision < self._store.revision:
             self._store.compact(self._store.revision)
@@ -712,7 +719,7 @@ class StoreMachine(BaseStateMachine):
 
     @property
     def store(self) -> Store:
-        """For reading only. A restore replaces it."""
+        """The store, for reading only. A restored snapshot replaces it."""
         return self._store
 
     @property

@@ -1,9 +1,12 @@
-"""Who changed what and when: signs new revisions, and carries out the commands for times and kept paths.
+"""Records the author and time of each revision, and carries out the commands for times and kept paths.
+
+A stamp is a revision's time and author, and to sign a revision is to give it a stamp. A kept path has a
+history of its own, which compaction does not free.
 
 May know: the store, stamps, kept paths, users and sessions. Stamps change the result of no command, and are
-not in the fingerprint. In logs of release 0.3, BEGIN_HISTORY begins the recording, which may be long before
-cluster version 3. From that version on, each command of the history makes a node record, because one that ran
-0.2 for a while may have passed over BEGIN_HISTORY.
+not in the fingerprint. In logs of release 0.3, BEGIN_HISTORY starts the recording, possibly long before
+cluster version 3. From that version on, every history command starts it, because a node that ran 0.2 for a
+while may have skipped BEGIN_HISTORY.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ TOO_MANY_PATHS: Final = error_result(
 )
 TOO_MANY_PINS: Final = error_result(TOO_LARGE, f"{MAX_PINS} repairs are unfinished: finish one first")
 MAX_EPOCHS: Final = 1000
-# Sessions remember results, so another wording would give nodes of 0.4 another fingerprint.
+# Do not reword: sessions store results, so the fingerprint would differ from that of nodes of 0.4.
 TOO_MANY_EPOCHS: Final = error_result(TOO_LARGE, f"the time was set back {MAX_EPOCHS} times: mend the clocks")
 MAX_GAPS: Final = 100
 _MAX_CACHED: Final = 4096
@@ -57,8 +60,10 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class History:
-    """A part of the replicated state. A restored snapshot replaces it, together with its users and
-    sessions."""
+    """The stamps and kept paths, which are part of the replicated state.
+
+    A restored snapshot replaces this object, together with its users and sessions.
+    """
 
     def __init__(self, users: Users, sessions: Sessions) -> None:
         self._users = users
@@ -70,9 +75,9 @@ class History:
         self.doubts = Doubts()
         self.archives = Archives()
         self.descent = Descent()
-        self.gaps: list[tuple[int, int]] = []  # the revision before and after each raise, the oldest first
-        self.names: dict[int, Author] = {}  # by session. Those of ended sessions stay for a while
-        self._by_tag: dict[bytes, Author] = {}  # a cache
+        self.gaps: list[tuple[int, int]] = []  # the revisions before and after each bump, oldest first
+        self.names: dict[int, Author] = {}  # by session id; entries of ended sessions stay for a while
+        self._by_tag: dict[bytes, Author] = {}  # a cache of authors by user tag
 
     def begin(self, revision: int, time_ms: int) -> None:
         if not self.is_recorded:
@@ -86,7 +91,7 @@ class History:
             self.stamps.advance(time_ms)
 
     def set_time(self, revision: int) -> bytes:
-        """The leader has told its time just before this command."""
+        """Sets the history's time back to the leader's clock, which was logged just before this command."""
         stamps, before_ms = self.stamps, self.stamps.time_ms
         if len(stamps.epochs) > MAX_EPOCHS:
             return TOO_MANY_EPOCHS
@@ -95,7 +100,10 @@ class History:
         return _pack((OK, revision, before_ms, stamps.time_ms))
 
     def note_raise(self, before: int, after: int) -> None:
-        """The cluster that this one replaces may have had the revisions between, with other keys."""
+        """Records a revision bump.
+
+        The replaced cluster may have used the skipped revisions for other keys.
+        """
         if self.doubts.told_ms:
             self.gaps = [*self.gaps[1 - MAX_GAPS :], (before, after)]
 
@@ -111,7 +119,7 @@ class History:
     # -- signing ---------------------------------------------------------------------------------------
 
     def author_of(self, tag: bytes, session_id: int) -> Author:
-        """`tag` is empty, or that of a user who exists."""
+        """Returns the author of a command. `tag` is empty, or the tag of an existing user."""
         if not tag:
             return self.names.get(session_id) or (_ROOT if self._users.revision else _NOBODY)
         author = self._by_tag.get(tag)
@@ -123,7 +131,7 @@ class History:
         return author
 
     def sign(self, revision: int, tag: bytes, session_id: int, operation: int = 0, message: str = "") -> None:
-        """Called after each command that may have made revisions. `revision` is the store's."""
+        """Stamps the revisions up to the store's `revision`. Called after each command that may make some."""
         if self.is_recorded and revision > self.stamps.revision:
             author = _EXPIRY if operation == LEASE_EXPIRE else self.author_of(tag, session_id)
             if operation == LEASE_REVOKE:
@@ -131,7 +139,7 @@ class History:
             self.stamps.sign(revision, author._replace(message=message) if message else author)
 
     def sign_puts(self, tags: Iterable[bytes] | None, session_ids: Iterable[int]) -> None:
-        """Signs a run of puts, each of which has made one revision."""
+        """Stamps a run of puts, each of which has made one revision."""
         stamps = self.stamps
         if tags is None:
             for author, run in groupby(map(self.names.get, session_ids)):
@@ -140,7 +148,7 @@ class History:
             for tag, same in groupby(tags):
                 stamps.sign(stamps.revision + len([*same]), self.author_of(tag, 0))
 
-    # -- kept paths. They have been fed all changes before each of these. ------------------------------
+    # -- kept paths. The caller feeds them all changes before each of these commands. ------------------
 
     def keep(self, store: Store, path: bytes, seconds: int, max_bytes: int) -> bytes:
         paths, seconds = self.kept.paths, min(seconds, MAX_TTL_SECONDS)
@@ -159,7 +167,10 @@ class History:
     def keep_later(
         self, store: Store, path: bytes, seconds: int, max_bytes: int, after_seconds: int
     ) -> bytes:
-        """Higher bounds hold at once. A repeated command does not put off what it has asked for before."""
+        """Raises a kept path's limits at once, and lowers them only after `after_seconds`.
+
+        Repeating the same command does not restart that delay.
+        """
         kept = self.kept.paths.get(path)
         if kept is None or not after_seconds:
             return self.keep(store, path, seconds, max_bytes)
@@ -185,8 +196,11 @@ class History:
         return _pack((OK, store.revision))
 
     def purge(self, store: Store, key: bytes) -> bytes:
-        """The store cannot forget the past of one key alone, so it is compacted up to that key's last
-        change."""
+        """Erases the past versions of a key.
+
+        The store cannot forget one key's past alone, so the whole store is compacted up to that key's last
+        change.
+        """
         versions = store.versions_of(key)
         purged = {version[MOD_REVISION] for version in versions[:-1] if version[VERSION]}
         if purged:
@@ -196,11 +210,14 @@ class History:
         return _pack((OK, store.revision, len(purged), store.compact_revision))
 
     def grow_older(self, from_ms: int, to_ms: int) -> None:
-        """A leader measures from the moment at which it saw `from_ms`. So no span of time counts twice."""
+        """Advances the age of kept paths and pins from `from_ms` to `to_ms`.
+
+        The command is ignored unless the age is still `from_ms`, so no span of time counts twice.
+        """
         if (self.kept.paths or self.kept.pins) and self.kept.age_ms == from_ms <= to_ms:
             self.kept.grow_older(to_ms)
 
     def checksums(self) -> list[Any]:
-        """Returns the part of the fingerprint. It is empty unless a path is kept, or has aged."""
+        """Returns the history's part of the fingerprint. It is empty unless a path is or was kept."""
         summaries = [kept.summary() for kept in self.kept.paths.values()]
         return [self.kept.age_ms, summaries] if summaries or self.kept.age_ms else []
