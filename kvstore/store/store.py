@@ -39,9 +39,9 @@ from kvstore.store.versions import (
 )
 from raft.core.crc import crc32
 
-_PLACE_BYTES: Final = 8  # of a change in the history
+_PLACE_BYTES: Final = 8  # the memory of one change's slot in the history list
 SLICE_KEYS: Final = 2048  # keys that one step of a read looks at: a few milliseconds
-_FEW_KEYS: Final = 64  # so many leave an index one by one, which keeps its table of positions
+_FEW_KEYS: Final = 64  # up to this many keys are removed singly, which keeps the index's position table
 _QUICK_CHANGES: Final = 1024  # up to this many changes are undone to count keys as of a revision
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
@@ -54,9 +54,9 @@ class Store:
         self.revision = FIRST_REVISION  # grows by one with each command that changes anything
         self.compact_revision = 0  # the oldest revision that is kept; 0: nothing was compacted yet
         self.history = History()  # a change for each revision from oldest_revision on
-        self.joined = 0  # versions made by revisions that changed several keys, since the start
-        self.outdated = 0  # records that such revisions have replaced or deleted, beyond one for each
-        self.deleted = 0  # keys, since the start
+        self.joined = 0  # counts the versions made by deletes and by multi-key revisions, since the start
+        self.outdated = 0  # counts the records that those revisions replaced or deleted, less one for each
+        self.deleted = 0  # counts the deleted keys, since the start
         self.is_sweeping = False  # compacted versions still take memory
         self._records: dict[bytes, KeyValue] = {}  # the current record of each key
         self.get = self._records.get
@@ -65,7 +65,7 @@ class Store:
         self._older = self._versions.older
         self._changes = self.history.changes
         self.taken_revision = FIRST_REVISION  # watchers no longer need the changes up to here
-        self.data_bytes = 0  # keys and values of the current records
+        self.data_bytes = 0  # the size of the keys and values of the current records
         self.quotas = Quotas()  # told of each change; the state machine refuses what exceeds them
         self._checksum = 0  # sum of record_sum over the current records
         self._large_sums = LargeSums()
@@ -103,7 +103,7 @@ class Store:
                 record = (key, value, revision, revision, 1, lease)
                 checksum += crc32(key, revision & SEED_MASK) * revision
             else:
-                # The key object of the first put stays: index, table and history share it.
+                # Reuse the key object of the first put, so that index, table and history share one copy.
                 key, old_value, create_revision, old_revision, old_version, old_lease = previous
                 version, old_bytes = old_version + 1, len(old_value)
                 record = (key, value, create_revision, revision, version, lease)
@@ -176,7 +176,10 @@ class Store:
         return self._bury([records[key] for key in keys])
 
     def _bury(self, removed: list[KeyValue]) -> list[KeyValue]:
-        """Makes tombstones of records whose keys have left the index already."""
+        """Deletes records in one new revision, and leaves tombstones.
+
+        Their keys have already left the index.
+        """
         if not removed:
             return removed
         self.revision = revision = self.revision + 1
@@ -282,9 +285,10 @@ class Store:
     ) -> RangeAnswer:
         """Returns the records of [key, range_end) in key order.
 
-        An empty `range_end` means the one key, a zero byte all keys from `key` on. 0 is no `limit`, no
-        `max_bytes` and the current `revision`; another revision is at least oldest_revision. The first record
-        comes even if it exceeds `max_bytes`. With `keys_only` the records have no values.
+        An empty `range_end` means the one key, a zero byte all keys from `key` on. A `limit` or `max_bytes`
+        of 0 means no limit. A `revision` of 0 means the current one, and any other must be at least
+        oldest_revision. The first record comes even if it exceeds `max_bytes`. With `keys_only` the records
+        have no values.
         """
         if revision and revision != self.revision:
             found = self._all_as_of(key, range_end, revision)
@@ -448,7 +452,7 @@ class Store:
         self.is_sweeping = self._compaction.sweep(limit, goal, self.compact_revision)
         return self.is_sweeping and goal == self.compact_revision
 
-    # -- as a whole ------------------------------------------------------------------------------------
+    # -- the store as a whole --------------------------------------------------------------------------
 
     def frozen(self) -> FrozenView:
         """Returns all kept versions as of this call, in key order. They may be read later, in slices."""
@@ -457,7 +461,7 @@ class Store:
         return reader
 
     def raised(self, revision: int) -> Store:
-        """Returns a store with the same records, at a later revision that changed nothing, and no history.
+        """Returns a store with the same records and no history, whose revision has jumped to `revision`.
 
         This store must not be used any more. Its records are copied only if a frozen view still reads them.
         """
