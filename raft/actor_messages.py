@@ -21,7 +21,7 @@ class Reason(StrEnum):
     NOT_LEADER = "not_leader"  # another node leads: go there
     NO_LEADER = "no_leader"  # this node knows of no leader: try again
     TRANSFERRING = "transferring"  # leadership is being handed over: try again in a moment
-    OVERLOADED = "overloaded"  # a bound was reached: try again later
+    OVERLOADED = "overloaded"  # a limit was reached: try again later
     SHUTTING_DOWN = "shutting_down"  # this node is about to end: go to another
     EXPIRED = "expired"  # the deadline passed before it was proposed
     FENCED = "fenced"  # this node's state differs from the others': go to another node
@@ -69,7 +69,8 @@ class Read:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
-    owners: Sequence[int] = field(default=(), compare=False)  # of the tickets, if they are to take turns
+    # Who sent each ticket. If given, slow queries of different owners are served in turn.
+    owners: Sequence[int] = field(default=(), compare=False)
 
 
 @dataclass(slots=True)
@@ -79,7 +80,8 @@ class LocalRead:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
-    owners: Sequence[int] = field(default=(), compare=False)  # of the tickets, if they are to take turns
+    # Who sent each ticket. If given, slow queries of different owners are served in turn.
+    owners: Sequence[int] = field(default=(), compare=False)
 
 
 @dataclass(slots=True)
@@ -105,7 +107,8 @@ class ReadReady:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
-    owners: Sequence[int] = field(default=(), compare=False)  # of the tickets, if they are to take turns
+    # Who sent each ticket. If given, slow queries of different owners are served in turn.
+    owners: Sequence[int] = field(default=(), compare=False)
 
 
 @dataclass(slots=True)
@@ -171,7 +174,7 @@ class RoleChanged:
     role: str
     term: int
     leader_id: str | None
-    last_index: int = 0  # of a leader's log: entries of earlier leaders end there, or before
+    last_index: int = 0  # on a leader, its last log index; entries of earlier leaders end at or before it
 
 
 @dataclass(slots=True)
@@ -191,7 +194,10 @@ class Campaign:
 
 @dataclass(slots=True)
 class LeaderSilent:
-    """election to replication: no leader was heard for the minimum election timeout. Open the vote gate."""
+    """election to replication: no leader was heard for the minimum election timeout.
+
+    The node may now grant votes to other candidates (the vote gate opens).
+    """
 
     term: int
 
@@ -239,7 +245,7 @@ class ConfigurationChanged:
     """
 
     ticket: int
-    index: int  # of its first step
+    index: int  # the log index of the change's first step
     configuration: bytes
     is_complete: bool
 
@@ -279,11 +285,11 @@ class MembershipChanged:
     Sent at the start, too. A configuration that is not committed may be taken back.
     """
 
-    index: int  # of the entry with this configuration; 0 if the node was started with it
+    index: int  # the log index of this configuration; 0 if the node was started with it
     configuration: bytes  # encoded (raft/core/membership.py)
     is_committed: bool
     is_removed: bool  # this node was a member and was removed, which is final
-    committed_index: int = 0  # while it is not committed: the last one that is, in the same form
+    committed_index: int = 0  # while this one is uncommitted: the index and encoding of the last committed
     committed: bytes = b""
 
 
@@ -329,12 +335,13 @@ class LogForgotten:
 
 @dataclass(slots=True)
 class LogDisputed:
-    """replication to applier, which owns the fence: this node and a leader cannot both be right."""
+    """replication to applier, which owns the fence: this node's log and a leader's have diverged."""
 
     dispute: Dispute
 
 
-# While space is low, SpaceChanged also tells when the free bytes pass this mark. The rest is for deletes.
+# While space is low, SpaceChanged is also sent when the free bytes cross this threshold. The space below it
+# is kept for deletes.
 LAST_ROOM_BYTES = 16 << 20
 
 
@@ -356,30 +363,31 @@ class StateSize:
 
     size_bytes: int
     items: int = 0  # for the gateway: how many keys and leases there are
-    # For replication: the next snapshot has at least the first size, and hardly more than the second.
+    # For replication: the next snapshot will have at least `least_bytes`, and hardly more than `most_bytes`.
     least_bytes: int = 0
     most_bytes: int = 0
 
 
 @dataclass(slots=True)
 class StatesDiffer:
-    """applier to gateway: the members whose state differs from this node's. Sent at a tick if they have
-    changed."""
+    """applier to gateway: the members whose state differs from this node's. Sent at a tick on a change."""
 
     nodes: list[str]
 
 
 @dataclass(slots=True)
 class ApplierBehind:
-    """applier to replication: send no more entries for now, or go on."""
+    """applier to replication: True pauses the delivery of committed entries, and False resumes it."""
 
     is_behind: bool
 
 
 @dataclass(slots=True)
 class ApplierAttended:
-    """applier to replication: whether somebody reads or watches on this node. If not, entries may wait to be
-    applied together."""
+    """applier to replication: whether a client reads or watches on this node.
+
+    If none does, committed entries may be delayed and applied in batches.
+    """
 
     is_attended: bool
 
