@@ -3,7 +3,8 @@
 It also announces changes, takes and restores snapshots, and on the leader proposes the machine's own
 commands. Owns the state machine and the applied index. Knows messages and the clock, and nothing of terms,
 votes or the disk. Commands, queries and results are opaque bytes. When the state turns out to be wrong, the
-fence goes up: from then on nothing is applied, answered or announced."""
+node is fenced: from then on nothing is applied, answered or announced.
+"""
 
 from __future__ import annotations
 
@@ -73,11 +74,12 @@ from raft.state_machine import (
 log = logging.getLogger("assent.applier")
 
 WATCH_PORT = "watch"
-# Of more reads than these that come together, the tickets with many take turns, and are answered in pieces.
+# If more reads than MAX_READS_AT_ONCE arrive together, each ticket (client frame) with more than FEW_READS
+# reads is deferred. Such tickets take turns, and are answered in pieces.
 MAX_READS_AT_ONCE = 512
 FEW_READS = 16
 TICK_SECONDS = 0.25  # between two rounds of watch heartbeats, housekeeping, fingerprint reports and tidying
-TIDY_PAUSE_SECONDS = 0.005  # while there is more to tidy
+TIDY_PAUSE_SECONDS = 0.005  # the pause between cleanup steps while the machine has more to clean up
 
 
 class ApplierActor(Actor):
@@ -96,21 +98,22 @@ class ApplierActor(Actor):
         check_every: int = CHECK_EVERY,
         heartbeat_interval_seconds: float = 0.05,
     ) -> None:
-        """`applied_index` is the index of the snapshot that the machine was restored from, 0 for a new
-        machine.
+        """Creates the applier for `machine`.
 
-        While the `fence` is up, the machine is not used, and need not have been restored. A turn is limited
-        to a fraction of the heartbeat interval."""
+        `applied_index` is the index of the snapshot that the machine was restored from, or 0 for a new
+        machine. While the `fence` is up, the machine is not used, and need not have been restored. The work
+        of a turn is limited to a fraction of the heartbeat interval.
+        """
         super().__init__()
         self._machine = machine
         self._announcer: Announcer = announcer if announcer is not None else Silent()
         self._announces = announcer is not None
         self._housekeeping = Housekeeping(housekeeper)
         self._tidy_machine = overridden(machine, BaseStateMachine.tidy)
-        self._tidy_at = inf  # before the next tick
+        self._tidy_at = inf  # when to continue the machine's cleanup, if before the next tick
         self._size = overridden(machine, BaseStateMachine.size_bytes)
         self._told_size = StateSize(0)  # the size last reported to the gateway
-        self._told_suspects: list[str] = []  # likewise, the members whose state differs
+        self._told_suspects: list[str] = []  # the members with a different state, as last reported
         self._state_check = StateCheck(
             machine, fence if fence is not None else MemoryFence(), check_every=check_every
         )
@@ -128,16 +131,17 @@ class ApplierActor(Actor):
         self._snapshots = SnapshotExchange(
             partial(self.hand_over, "replication"), self.now, self._note_restored, self._restorer_of
         )
-        self._waiting_reads = WaitingReads(self.now)  # their index is not applied yet, or the turn was over
+        # Reads whose index is not applied yet, or for which the turn had no time left.
+        self._waiting_reads = WaitingReads(self.now)
         self._has_reads_left = False  # some waiting reads could be answered already
         self._query: Callable[[list[bytes]], Sequence[bytes | LongAnswer]] = (
             overridden(machine, BaseStateMachine.begin_query) or machine.query
         )
         self._long_queries = LongQueries(self._begin_query)
-        # Results of this turn wait for the gateway, which runs when the applier is done. So long queries
-        # leave out such a turn, but not two in a row.
+        # The gateway sends this turn's results only after the applier is done. So long queries pause in a
+        # turn that has results, but never in two turns in a row.
         self._has_answered = self._has_given_way = False
-        self._refused_tickets: list[int] = []  # there was no room for them in this turn
+        self._refused_tickets: list[int] = []  # reads to refuse as overloaded at the end of this turn
         self._ticks = False
         self._tick_at = 0.0  # when the next tick is due; the deadline may be earlier
         self._results: list[tuple[int, int, int, bytes]] = []
@@ -222,7 +226,8 @@ class ApplierActor(Actor):
 
     def _keep_house(self, now: float) -> None:
         if bodies := self._housekeeping.due(now):
-            self.send_local("replication", Propose([], [], bodies))  # without tickets: nobody waits for them
+            # No tickets, since no client awaits the results.
+            self.send_local("replication", Propose([], [], bodies))
 
     def _tick(self) -> None:
         now = self.now()
@@ -246,7 +251,7 @@ class ApplierActor(Actor):
             self.send_local("gateway", StatesDiffer(suspects))
 
     def _items(self) -> int:
-        """See StateSize."""
+        """Returns the number of keys and leases for StateSize. A subclass that counts them overrides this."""
         return 0
 
     def receive_frames(self, port: str, frames: list[tuple[bytes, bytes]]) -> None:
@@ -299,8 +304,7 @@ class ApplierActor(Actor):
             self._apply_waiting()
 
     def _apply_waiting(self) -> None:
-        """Apply waiting entries, and take or restore snapshots between them, until the turn's share is used
-        up."""
+        """Apply waiting entries, and take or restore snapshots between them, until the turn's time is up."""
         waiting = self._queue.waiting
         try:
             while waiting:
@@ -329,9 +333,10 @@ class ApplierActor(Actor):
             self.send_local("replication", ApplierBehind(is_behind))
 
     def _apply(self, message: Committed) -> bool:
-        """Apply entries. False if some are left: the turn's share is used up, or the fence went up.
+        """Apply entries. Return False if some are left, because the turn's time is up or the node is fenced.
 
-        All nodes stop at the same indexes to compare their states, so that none continues from a wrong one.
+        All nodes pause at the same indexes to compare their states, so that none continues from a wrong
+        state.
         """
         bodies, at = message.bodies, self._queue.done
         while True:
@@ -350,7 +355,7 @@ class ApplierActor(Actor):
                 return False
 
     def _next_stop(self) -> Index:
-        """Returns an index that ends a piece. It is beyond the applied one."""
+        """Returns the next index at which applying must pause for a check. It exceeds the applied index."""
         return self._state_check.next_check
 
     def _note_applied(self, message: Committed, index: int) -> bool:
@@ -402,7 +407,7 @@ class ApplierActor(Actor):
         self._share.result_bytes += sum(len(part[3]) for part in parts)
 
     def _put_off_bulk(self, read: LocalRead | ReadReady, now: float) -> LocalRead:
-        """Returns the reads that are still to be answered at once."""
+        """Defers the tickets with many reads to the long queries. Returns the reads to answer at once."""
         tickets, counts, bodies, owners = [], [], [], []
         for ticket, count, end, owner in zip(read.tickets, read.counts, accumulate(read.counts), read.owners):
             own = read.bodies[end - count : end]
@@ -427,7 +432,7 @@ class ApplierActor(Actor):
     # -- snapshots -------------------------------------------------------------------------------------
 
     def _take_snapshot(self) -> None:
-        """The snapshot has the state of this moment, though its slices are read while entries are applied."""
+        """Begin a snapshot of the current state. Later entries are applied while its slices are read."""
         if self._snapshots.restoring is None:
             self._snapshots.begin_sending(self._snapshot(), self.applied_index)
 
@@ -456,14 +461,20 @@ class ApplierActor(Actor):
         self._put_up_fence(self._state_check.judge_damage(self.applied_index, damage))
 
     def _fence_forgetful(self, message: LogForgotten) -> None:
-        """Put the fence up even if it is up: a node may vote with a wrong state, but not without its log."""
+        """Fence the node because it has lost log entries, even if it is fenced already.
+
+        The new mark matters: a node with a wrong state may still vote, but a node without its log may not.
+        """
         self._put_up_fence(mark_of(message.forgotten))
 
     def _fence_disputed(self, message: LogDisputed) -> None:
         self._put_up_fence(FenceMark(*message.dispute, has_forgotten=True))
 
     def _put_up_fence(self, mark: FenceMark) -> None:
-        """Store the mark first, so that the fence is up after a restart. Drop this turn's results."""
+        """Fence the node, and drop this turn's results.
+
+        The mark is stored first, so it survives a restart.
+        """
         self._state_check.fence.put_up(mark)
         self._retire(mark)
 
@@ -489,7 +500,7 @@ class ApplierActor(Actor):
             self._pass_over_snapshot(self._snapshots.restoring)
         self._snapshots.clear()
         for waiting in self._queue.waiting:
-            if type(waiting) in self._handlers:  # no snapshot is taken behind the fence
+            if type(waiting) in self._handlers:  # a fenced node takes no snapshot, so skip TakeSnapshot
                 self._handlers[type(waiting)](waiting)
         self._queue.clear()
         self._tell_behind()
@@ -503,7 +514,7 @@ class ApplierActor(Actor):
         self.applied_index = message.index
         self.send_local("replication", SnapshotRestored(message.index))
 
-    # -- news of others --------------------------------------------------------------------------------
+    # -- messages from other actors --------------------------------------------------------------------
 
     def _report(self, message: QueryStatus) -> None:
         about = {"applied_index": self.applied_index, **self._state_check.status()}

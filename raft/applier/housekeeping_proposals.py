@@ -14,8 +14,8 @@ from typing import Final
 from raft.core.entries import Index
 from raft.state_machine import Housekeeper, Moment, Timekeeper
 
-MAX_COMMANDS: Final = 64  # proposed at a time; the machine will return the others again
-MAX_BYTES: Final = 256 << 10  # proposed at a time, but always the first command
+MAX_COMMANDS: Final = 64  # per proposal; the machine will return the other commands again
+MAX_BYTES: Final = 256 << 10  # per proposal, but the first command may exceed it
 REPEAT_SECONDS: Final = 1.0  # the shortest time between two proposals of an equal command
 
 
@@ -25,8 +25,9 @@ class Housekeeping:
     def __init__(self, housekeeper: Housekeeper | None) -> None:
         self._housekeeper = housekeeper  # None: the machine needs no commands of its own
         self._timekeeper = housekeeper if isinstance(housekeeper, Timekeeper) else None
-        self._leads_from: Index | None = None  # leads once this is applied; None: another node leads
-        self.applied_index: Index = 0  # as the applier has it
+        # Housekeeping may begin once this index is applied. None while this node is not the leader.
+        self._leads_from: Index | None = None
+        self.applied_index: Index = 0  # a copy of the applier's applied index
         # Called for all applied entries, with the times when they reached the log.
         self.note_arrivals: Callable[[Sequence[Moment]], None] = (
             self._timekeeper.was_applied if self._timekeeper is not None else lambda arrivals: None

@@ -1,6 +1,7 @@
-"""Lets each forwarded command through once, and in its sender's order (dissertation 6.3).
+"""Deduplicates forwarded commands, and keeps them in their sender's order (dissertation 6.3).
 
-Pure. A session is one run of one replica. The sessions follow from the log alone, and begin each snapshot.
+Pure. A session is one run of one replica. The session table is derived from the log alone, and is stored at
+the start of each snapshot.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from raft.envelope import BARE, FORMAT, HEAD, MARK
 from raft.state_machine import Restorer
 
 MAX_SESSIONS: Final = 128  # part of the format: it decides which commands are applied
-# Answers are kept only for a sender that gets a snapshot in place of its own commands.
+# Answers are kept only for a sender that installs a snapshot instead of applying its own commands, and so
+# cannot compute them.
 MAX_ANSWER_BYTES: Final = 1 << 20
 ANSWER_OVERHEAD_BYTES: Final = 64
 _SNAPSHOT_HEAD: Final = struct.Struct(">8sBI")  # mark, format, size of the sessions
@@ -34,7 +36,7 @@ class Session:
     answer_bytes: int = 0
 
     def keep(self, number: int, answer: bytes, oldest: int) -> None:
-        """Keeps an answer, and drops those before `oldest`, for which the sender waits no more."""
+        """Stores an answer, and drops those numbered below `oldest`, which the sender no longer awaits."""
         answers = self.answers
         answers.append((number, answer))
         self.answer_bytes += len(answer) + ANSWER_OVERHEAD_BYTES
@@ -47,7 +49,7 @@ class Session:
 
 
 class Sessions:
-    """Owned by one applier, whose machine has the command version `version`."""
+    """The table of sessions. Owned by one applier, whose machine has the command version `version`."""
 
     def __init__(self, version: int) -> None:
         self.version = version
@@ -60,7 +62,10 @@ class Sessions:
         return next((index for index, each in self.by_id.items() if each.name == name), 0)
 
     def unwrap(self, index: Index, body: bytes | None) -> bytes | None:
-        """Returns the command that this entry has for the machine, if any. Raises Outdated."""
+        """Strips the session header from an entry, and returns the command for the machine.
+
+        Returns None if there is nothing to apply, as for a duplicate. Raises Outdated.
+        """
         if body is None or not body.startswith(MARK) or len(body) < HEAD.size:
             return body
         _, form, version, session_id, number, before, oldest = HEAD.unpack_from(body)
@@ -74,7 +79,7 @@ class Sessions:
             return None
         session = self.by_id.get(session_id)
         if session is None or not before <= session.last < number:
-            return None  # a repetition, or it has overtaken a command and will be sent again
+            return None  # unknown session, a duplicate, or out of order and sent again later
         session.last, session.used_index = number, index
         self.senders[index] = session, number, oldest
         return body[HEAD.size :]
@@ -92,7 +97,7 @@ class Sessions:
             raise Outdated(f"command_version {version}, since its machine has {self.version}")
 
     def encode(self) -> bytes:
-        """Returns what goes before the machine's snapshot: nothing, as long as no envelope was used."""
+        """Returns the session table for the start of a snapshot, or b"" if no command has had a header."""
         if not (self.by_id or self._seen_version):
             return b""
         rows = [(key, it.name, it.used_index, it.last, list(it.answers)) for key, it in self.by_id.items()]
@@ -110,13 +115,13 @@ class Sessions:
 
 
 class SessionRestorer:
-    """Takes the sessions off a snapshot, and gives the rest to the machine's restorer, if there is one."""
+    """Reads the session table at the start of a snapshot, and feeds the rest to the machine's restorer."""
 
     def __init__(self, machine: Restorer | None, version: int, on_end: Callable[[Sessions], None]) -> None:
         self._machine = machine
         self._sessions = Sessions(version)
         self._on_end = on_end
-        self._head: bytearray | None = bytearray()  # None: the machine's part has begun
+        self._head: bytearray | None = bytearray()  # buffers the session table; None once past it
 
     def feed(self, data: bytes) -> None:
         if (head := self._head) is not None:
@@ -135,7 +140,7 @@ class SessionRestorer:
 
     def finish(self) -> None:
         if self._machine is not None:
-            if self._head:  # a short state that begins like the mark
+            if self._head:  # a very short snapshot that only looked like the start of a session table
                 self._machine.feed(bytes(self._head))
             self._machine.finish()
         self._on_end(self._sessions)
