@@ -39,7 +39,7 @@ from raft.replication.meetings import Home
 from raft.state_machine import StateMachine
 from raft.storage import Storage
 
-CLASS_STOP_TIMEOUTS = 10  # at most, for the commands in the log
+CLASS_STOP_TIMEOUTS = 10  # election timeouts that a replicated class may wait at a stop for pending commands
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,22 +60,25 @@ class Plan:
 
 
 class Assembly:
-    """Owned by one Replica, which runs the `system`. Raises StorageError or EndpointUnusable."""
+    """The wired-up parts of a replica. Owned by one Replica, which runs the `system`.
+
+    The constructor raises StorageError or EndpointUnusable.
+    """
 
     def __init__(
         self, plan: Plan, storage: Storage | DataDirectory | Path | str, transport: Transport | None
     ) -> None:
         self.plan = plan
         self.directory: DataDirectory | None = None
-        self._guard: GuardedApplier | None = None  # the applier of a class
+        self._guard: GuardedApplier | None = None  # set only if the machine is a replicated class
         if isinstance(storage, Path | str):
             storage = DataDirectory(Path(storage), f"{plan.settings.cluster_id:016x}", plan.node_id)
         if isinstance(storage, DataDirectory):
             self.directory, storage = storage, storage.open_log(drops_bodies=True)
         self.storage: Storage = storage
-        self._has_own_transport = transport is None  # another one cannot be opened again
+        self._has_own_transport = transport is None  # a transport from the caller cannot be reopened
         self._runs = 1
-        self.starts_over = False  # the system has stopped for that
+        self.starts_over = False  # the system has stopped in order to restart from another snapshot
         try:
             self._connect(transport)
         except BaseException:
@@ -83,12 +86,12 @@ class Assembly:
             raise
 
     def stop(self) -> None:
-        """May be called from any thread. A leader gets an election timeout to hand over."""
+        """Stops the system. May be called from any thread. A leader gets an election timeout to hand over."""
         timeouts = 1 if self._guard is None else CLASS_STOP_TIMEOUTS
         self.system.stop(timeouts * self.plan.settings.election_timeout_seconds)
 
     def start_over(self) -> None:
-        """Makes a new system, which goes on from another snapshot."""
+        """Builds a new system, which starts from the snapshot that the guard has chosen."""
         machine, directory = self.plan.machine, self.directory
         assert isinstance(machine, Guarded) and self._guard and directory, "only a class starts over"
         self._guard.close()
@@ -98,7 +101,7 @@ class Assembly:
         self._connect(None)
 
     def close(self, *, has_failed: bool) -> None:
-        if has_failed:  # otherwise the replication actor has closed it
+        if has_failed:  # after a clean stop, the replication actor has closed the storage
             with suppress(Exception):  # the caller gets the first failure, not this one
                 self.storage.close()
         if self._guard is not None:
@@ -131,13 +134,16 @@ class Assembly:
             cluster_id=settings.cluster_id,
             incarnation=plan.rng.getrandbits(63),
             storage_id=storage_id,
-            welcomes_strangers=True,  # its log may not have new members yet (dissertation 4.1)
+            welcomes_strangers=True,  # this node's log may lack the newest members (dissertation 4.1)
         )
         config = replace(settings.raft, incarnation=plan.rng.getrandbits(31))
         recovered, journal = self._load()
         right = directory.right if directory else Right.BY_NAME
-        joins = plan.joins or (right is Right.JOINED and len(plan.members) == 1)  # it is no sole founder
-        peers = () if joins or recovered.last_index else plan.members.values()  # only a founder's is logged
+        # A node that once joined a cluster must not bootstrap a new cluster alone.
+        joins = plan.joins or (right is Right.JOINED and len(plan.members) == 1)
+        # Only a node that bootstraps writes these addresses to the log, so only it needs its peers' addresses
+        # to resolve a wildcard.
+        peers = () if joins or recovered.last_index else plan.members.values()
         members = {node_id: without_wildcard(endpoint, peers) for node_id, endpoint in plan.members.items()}
         self.founded = Configuration() if joins else Configuration(members, addresses=members)
         core = Core(plan.node_id, self.founded, recovered, config, storage_id=storage_id, right=right)
