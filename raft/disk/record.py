@@ -56,11 +56,11 @@ STUFFED = 1  # flag: the payload has a MARK after every 255 bytes
 _HEADER = struct.Struct("<IIIIIIIBBBB")
 _HEADER_REST = struct.Struct("<IIIIIIBBxB")  # all but the checksum of the header itself
 _CRC = struct.Struct("<I")
-_PLACE = struct.Struct("<16xI4xI3xB")  # own offset, segment sequence and mark of a header
+_PLACE = struct.Struct("<16xI4xI3xB")  # reads a header's own offset, segment sequence and mark
 _PADDING = [bytes([MARK]) * length for length in range(ALIGNMENT + 1)]
 _STUFFING_BYTES = 255
-# Without such a run, each sector of a payload has at least two bytes that are not zero. So one flipped bit
-# cannot make a sector look as if it was never written.
+# A payload with this run of zeros is stuffed. Without the run, each sector of a payload has at least two
+# bytes that are not zero. So one flipped bit cannot make a sector look as if it was never written.
 _ZERO_RUN = bytes(256)
 
 
@@ -81,7 +81,7 @@ class Header(NamedTuple):
     previous_crc: int  # header_crc of the record before; of the segment's header, for the first one
     offset: int  # where in the segment this record begins
     durable: int  # everything before this offset was synced when this record was written; at most `offset`
-    sequence: int  # of the segment
+    sequence: int  # the sequence number of the segment
     record_type: int
     flags: int
     reserved: int
@@ -112,7 +112,8 @@ class RecordWriter:
 
     def __init__(self, *, sequence: int, header_crc: int, end: int, durable: int, last_crc: int) -> None:
         self._sequence = sequence
-        self.header_crc = header_crc  # of the segment's header block; seed for the checksums of its records
+        # The checksum of the segment's header block, which seeds the checksums of its records.
+        self.header_crc = header_crc
         self.end = end  # where the next record goes
         self.durable = durable  # everything before this is synced; durable <= end
         self.last_crc = last_crc  # header_crc of the last record
@@ -176,7 +177,8 @@ def possible_places(data: bytes, start: int, sequence: int) -> list[int]:
 def displaced_headers(data: bytes, start: int, sequence: int, seed: int) -> list[tuple[int, int]]:
     """Return (offset, right offset) of each intact header from `start` on that is in a wrong place.
 
-    Only records that belong after `start` count: they were written, and went elsewhere.
+    Only records whose right offset is at or after `start` count. They show that a write reached the disk, but
+    in the wrong place.
     """
     first = start + -start % ALIGNMENT
     whole = len(data) - len(data) % ALIGNMENT

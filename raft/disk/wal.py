@@ -56,9 +56,11 @@ DEFAULT_SEGMENT_BYTES = 32 << 20
 MAX_SEGMENT_BYTES = 1 << 30  # offsets are four bytes wide
 MAX_RECORD_BYTES = 8 << 20  # a longer batch becomes several records
 _ENTRIES, _HARD_STATE = int(RecordType.ENTRIES), int(RecordType.HARD_STATE)
-# The first segment has this many zeros. Each segment is up to twice as long as the one before.
+# The first segment is preallocated with this many zeros. Each segment is up to twice as long as the one
+# before.
 FIRST_FILL_BYTES = 1 << 20
-DRAFT_ROOM_SLICES = 8  # to be free before each slice of a snapshot, since one turn may write several
+# A snapshot continues only while this many slices of disk space are free, since one turn may write several.
+DRAFT_ROOM_SLICES = 8
 PAGE_BYTES = 4096
 
 
@@ -78,8 +80,11 @@ class WriteAheadLog(BaseStorage):
         drops_bodies: bool = False,
         check_owner: Callable[[], None] = lambda: None,
     ) -> None:
-        """With `drops_bodies`, load() leaves the bodies of older commands for read_entries(), and may leave
-        the check of a large snapshot to read_snapshot(). `check_owner` may raise DirectoryChanged."""
+        """Creates the log object, without reading the directory's data.
+
+        With `drops_bodies`, load() leaves the bodies of older commands on disk for read_entries(), and may
+        leave the check of a large snapshot to read_snapshot(). `check_owner` may raise DirectoryChanged.
+        """
         assert 0 < segment_bytes <= MAX_SEGMENT_BYTES, f"segments of {segment_bytes} bytes"
         self._directory = directory
         self._identity = identity
@@ -96,20 +101,20 @@ class WriteAheadLog(BaseStorage):
             directory, self._disk, reserve_bytes=reserve_bytes, slice_bytes=self._slice_bytes
         )
         self._writer: SegmentWriter | None = None  # None before load() and after close()
-        self._descriptor: Descriptor | None = None  # of the segment that is written to
+        self._descriptor: Descriptor | None = None  # the open file of the current segment
         self._path = directory
         self._sequence = 0
         # Offsets in this segment:
-        self._start = 0  # this object began to write here
-        self._capacity = 0  # zeros were written up to here
+        self._start = 0  # where this object began to write
+        self._capacity = 0  # the end of the preallocated zeros
         self._check_room_at = 0  # a record that ends before this fits without a check
-        self._fill_at = 0  # from here on, more of the next segment is to be filled
+        self._fill_at = 0  # once writes reach this, more of the next segment is preallocated
         self._pending: list[bytes] = []  # encoded records from writer.durable to writer.end, not written yet
-        self._state = HardState()  # the latest; its term and vote are in a record
-        self._commit_unwritten = False  # its commit index is not written, and waits for the next record
+        self._state = HardState()  # the latest hard state; its term and vote are already in a record
+        self._commit_unwritten = False  # the latest commit index is not in a record yet
         self._last_index: Index = 0
         self._base_index: Index = 0  # a snapshot has replaced the entries up to here
-        # Of each segment, in order: its sequence, and the index of the first entry written to it.
+        # For each segment, in order: its sequence number, and the index of the first entry written to it.
         self._segments: deque[tuple[int, Index]] = deque()
         self._places = EntryPlaces()
         self._durable_end = DurableEnd(directory, self._disk)
@@ -157,7 +162,8 @@ class WriteAheadLog(BaseStorage):
     def load(self, *, skipped_index: Index = 0) -> Recovered:
         """Return everything that is durable. Repairs an unfinished write, and refuses damage.
 
-        Passes over the snapshots from `skipped_index` on, if that is given and the log can do without them.
+        If `skipped_index` is given, the snapshots from that index on are ignored, provided that the log can
+        be recovered without them.
         """
         assert self._descriptor is None, "load() comes once, first"
         recovery = Recovery(
@@ -177,8 +183,10 @@ class WriteAheadLog(BaseStorage):
         self._places, self._base_index = replay.places, replay.base_index
         self._write_on(reader.writer(), reader.header.filled_bytes)
         if self._capacity - reader.end < self._first_fill_bytes:
-            self._preallocation.fill(self._first_fill_bytes)  # the segment is full soon, and no turn may wait
-        # The log on the disk ends where reading stopped, even if the mark below begins a segment.
+            # The segment will be full soon. Preallocate the next one now, so that no turn waits for that.
+            self._preallocation.fill(self._first_fill_bytes)
+        # The log on disk ends where reading stopped, even if the snapshot mark written below starts a new
+        # segment.
         self._state, self._last_index = replay.state, replay.next_index - 1
         self._tend_durable_end()
         self._durable_end.note(self._sequence, reader.end, reader.last_crc, self._last_index)
@@ -190,7 +198,10 @@ class WriteAheadLog(BaseStorage):
         return recovered
 
     def append(self, hard_state: HardState | None, batch: EntryBatch | None) -> None:
-        """Buffer the hard state, then the entries. A commit index alone waits for them, or for sync()."""
+        """Buffer the hard state, then the entries.
+
+        If only the commit index has changed, it is buffered with the next entries, or at sync().
+        """
         self._disk.check()
         if hard_state is not None:
             old = self._state
@@ -220,7 +231,7 @@ class WriteAheadLog(BaseStorage):
         disk = self._disk
         if not self._pending:
             disk.check()
-            # The commit index is a hint, so a full disk does without it.
+            # The stored commit index is only a hint, so it is not written if the disk is full.
             if self._commit_unwritten and self._writer and self._has_room_for_a_last_record(self._writer):
                 self._add_state()
             if not self._pending:
@@ -233,9 +244,10 @@ class WriteAheadLog(BaseStorage):
         writer.durable = writer.end
 
     def follow_up(self) -> None:
-        """Note the durable end, and fill more of the next segment if that is due.
+        """Record how far the log is durable, and preallocate more of the next segment if that is due.
 
-        The next segment is filled in step with the use of this one, so it is ready when this one is full.
+        The next segment is filled with zeros at the rate at which the current one is used, so it is ready in
+        time.
         """
         writer = self._flush()  # everything is synced already, so this only notes the end
         if writer.end < self._fill_at:
@@ -262,8 +274,8 @@ class WriteAheadLog(BaseStorage):
     def check_draft_room(self) -> None:
         """Discard the unfinished snapshot and raise DiskFull if it would take the last room of the disk.
 
-        The log has its reserve, but other programs may write to this disk. A snapshot that frees more room
-        goes on.
+        The log has its reserve, but other programs may write to this disk. A snapshot that will free more
+        room than it takes is allowed to continue.
         """
         if self._preallocation.is_yielding:
             return
@@ -285,7 +297,7 @@ class WriteAheadLog(BaseStorage):
 
     @contextmanager
     def _discard_draft_if_full(self) -> Iterator[None]:
-        """Discard the unfinished snapshot if the disk is full: it can wait, and its room is needed."""
+        """Discard the unfinished snapshot if the disk is full, since the log needs the room more."""
         try:
             yield
         except DiskFull as full:
@@ -332,7 +344,7 @@ class WriteAheadLog(BaseStorage):
     def end_segment(self) -> Index | None:
         free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
         if not self._preallocation.has_room(free_bytes):
-            return None  # the reserve is for entries
+            return None  # a new segment would use up the reserve, which is kept for entries
         self._switch(0)
         # An earlier segment may have begun with entries that a later leader has replaced by fewer.
         return max(first_index for _, first_index in self._segments) - 1
@@ -349,7 +361,7 @@ class WriteAheadLog(BaseStorage):
         """Release the segments that have no entry after `index`, oldest first, and the older snapshots.
 
         Entries up to `index` are committed, so no later record can replace them. Each call does one step,
-        with at most one sync: it deletes a name, or, after all names, gives some space back.
+        with at most one sync: it unlinks a file, or, once all are unlinked, frees some of their space.
         """
         newest, segments = self._snapshots.newest, self._segments
         assert newest is not None and index <= newest.index, f"no snapshot covers {index}"
@@ -366,12 +378,15 @@ class WriteAheadLog(BaseStorage):
         return self._deletion.step()
 
     def starts(self) -> list[Index]:
-        """Return the indexes of the snapshots from which this log goes on, and 0 if it has all entries."""
+        """Return the indexes of the snapshots from which this log can be replayed.
+
+        The list includes 0 if the log still has all entries.
+        """
         least_index = max(self._base_index, self._segments[0][1] - 1)
         return [index for index in (0, *self._snapshots.indexes()) if index >= least_index]
 
     def drop_skipped(self) -> None:
-        """Delete the snapshots that load() has passed over."""
+        """Delete the snapshots that load() has skipped."""
         self._snapshots.drop_skipped()
 
     def _release_copies(self) -> None:
@@ -413,7 +428,10 @@ class WriteAheadLog(BaseStorage):
         self.close()
 
     def _has_room_for_a_last_record(self, writer: SegmentWriter) -> bool:
-        """A clean shutdown does not need the last record, so it must not fail on a full disk."""
+        """Whether the disk has room for an optional hard state record.
+
+        A clean shutdown does not need that record, so it must not fail on a full disk.
+        """
         disk, payload = self._disk, encode_hard_state(self._state)
         if writer.end + record_bytes(len(payload)) + SEAL_BYTES <= self._capacity:
             return True
@@ -422,7 +440,7 @@ class WriteAheadLog(BaseStorage):
         )
 
     def _add_state(self) -> None:
-        self._add(_HARD_STATE, (encode_hard_state(self._state), 0))  # too short to be stuffed
+        self._add(_HARD_STATE, (encode_hard_state(self._state), 0))  # too short to need byte stuffing
         self._commit_unwritten = False
 
     def _add(self, record_type: int, stored: tuple[bytes, int]) -> SegmentWriter:
@@ -464,9 +482,10 @@ class WriteAheadLog(BaseStorage):
     def _switch(self, size_bytes: int) -> SegmentWriter:
         """Begin the next segment, for a record of this size.
 
-        The record must fit in the zeros of that segment: if a file grows, the loss of its end is not noticed.
-        It grows only if the disk has no room for more zeros. First this segment becomes durable, so whatever
-        is bad in it is damage. Its seal names the next segment, so the loss of that one is noticed.
+        The record must fit in the new segment's preallocated zeros, because recovery cannot notice that a
+        file which grew has lost its end. A segment grows only if the disk has no room for more zeros. The old
+        segment is synced first, so any bad record in it is damage and not an unfinished write. Its last
+        record, the seal, names the new segment, so that the loss of the new segment is noticed.
         """
         self._flush()
         old, descriptor = self._writer, self._descriptor
