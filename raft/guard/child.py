@@ -1,7 +1,7 @@
-"""Reads a state in a forked child, which has a copy of it at no cost, while the parent goes on.
+"""Reads the state in a forked child, which gets a copy-on-write view of it while the parent continues.
 
-The child has only the thread that forked, so a lock of another thread can hang it. Both sides therefore have
-a deadline. The child sends frames through a pipe: a kind, a length and the bytes.
+The child has only the thread that forked, so it can hang on a lock that another thread held. Both processes
+therefore have a timeout. The child sends frames through a pipe: a kind, a length and the bytes.
 """
 
 from __future__ import annotations
@@ -17,41 +17,50 @@ from typing import Final, NoReturn
 
 from raft.core.errors import Unstorable
 
-SILENCE_SECONDS: Final = 20  # a step takes a millisecond, but the machine may be busy or swap
+SILENCE_SECONDS: Final = 20  # the timeout for a child; a step takes 1 ms, but the machine may be busy
 PIPE_BYTES: Final = 1 << 20
 _FRAME: Final = struct.Struct(">BQ")
 _DATA, _END, _UNSTORABLE, _FAILED = range(4)
 
 
 class ChildFailed(Exception):
-    """The state may be in order: only the child could not read it."""
+    """The child process could not read the state. The state itself may be fine."""
 
 
 class Forks:
-    """Starts children, and collects those that have ended. Owned by one applier."""
+    """Starts child processes, and reaps those that have ended. Owned by one applier."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self.now = now
         self.ended: list[int] = []
 
     def run(self, pieces: Iterator[bytes]) -> Child:
-        """Returns the rest of `pieces`, as a child computes them. Raises ChildFailed."""
+        """Forks a child that consumes the rest of `pieces`. Returns an iterator over the child's output.
+
+        Raises ChildFailed if the child cannot be started.
+        """
         try:
             return Child(pieces, self)
         except OSError as error:
             raise ChildFailed(f"it could not be started: {error}") from None
 
     def collect(self, *, waits: bool = False) -> None:
-        """A child takes a while to give its memory back, so the loop does not wait for that."""
+        """Reaps the children that have ended.
+
+        A child takes a while to free its memory, so this blocks only if `waits` is set.
+        """
         for pid in list(self.ended):
-            with suppress(ChildProcessError):  # the program has collected it
+            with suppress(ChildProcessError):  # the user's program has already reaped the child
                 if not os.waitpid(pid, 0 if waits else os.WNOHANG)[0]:
                     continue
             self.ended.remove(pid)
 
 
 class Child:
-    """An iterator that never waits: an empty piece says that nothing has come. Dropping it ends the child."""
+    """A non-blocking iterator over the output of a child process.
+
+    It yields b"" while no data is available. Dropping the iterator ends the child.
+    """
 
     _pipe = -1
 
@@ -78,7 +87,7 @@ class Child:
         return self
 
     def __next__(self) -> bytes:
-        """Raises Unstorable or ChildFailed."""
+        """Returns the next piece, or b"" if none has arrived yet. Raises Unstorable or ChildFailed."""
         while self._pipe >= 0:
             if (frame := self._take_frame()) is None:
                 if not self._read():
@@ -122,7 +131,8 @@ class Child:
         if pipe < 0 or os.getpid() != self._parent:
             return
         os.close(pipe)
-        with suppress(ChildProcessError, ProcessLookupError):  # then its id may be another process's
+        # Do not kill a child that was already reaped: its pid may now belong to another process.
+        with suppress(ChildProcessError, ProcessLookupError):
             if is_running and os.waitpid(self._pid, os.WNOHANG)[0]:
                 return
             if is_running:
@@ -134,22 +144,25 @@ class Child:
 
 
 def _serve(pieces: Iterator[bytes], pipe: int) -> NoReturn:
-    """Never returns into the program, and runs none of its handlers or finalizers."""
+    """The child's main function: writes `pieces` to the pipe and exits.
+
+    It never returns into the user's program, and runs none of that program's signal handlers or finalizers.
+    """
 
     def send(kind: int, data: bytes) -> None:
-        signal.alarm(0)  # the parent sets the pace, and its end breaks the pipe
+        signal.alarm(0)  # no timeout while writing: the parent may be slow, and its exit breaks the pipe
         rest = memoryview(_FRAME.pack(kind, len(data)) + data)
         while rest:
             rest = rest[os.write(pipe, rest) :]
         signal.alarm(2 * SILENCE_SECONDS)
 
     try:
-        gc.disable()  # it would touch, and so copy, every object
+        gc.disable()  # a collection would touch every object, and so copy all memory pages
         signal.set_wakeup_fd(-1)
         for number in signal.valid_signals():
             if number == signal.SIGALRM or callable(signal.getsignal(number)):
                 signal.signal(number, signal.SIG_DFL)
-        os.closerange(0, pipe)  # or the program's connections would outlive their close()
+        os.closerange(0, pipe)  # otherwise the child would keep sockets open that the parent has closed
         os.closerange(pipe + 1, os.sysconf("SC_OPEN_MAX"))
         send(_DATA, b"")
         for piece in pieces:

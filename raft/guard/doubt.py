@@ -1,6 +1,7 @@
-"""A command that ran out of memory or stack here. Other replicas may have had enough, so a quorum decides.
+"""Decides the outcome of a command that ran out of memory or stack at this replica (a doubt).
 
-Pure: the time is passed in.
+Other replicas may have had enough of both, so the failure counts only if a quorum had it too. Pure: the time
+is passed in.
 """
 
 from __future__ import annotations
@@ -14,9 +15,11 @@ from raft.guard.machine import SHORTAGE
 
 
 class Doubt:
-    """Owned by one applier, which applies and answers nothing until the doubt is settled.
+    """Collects what the peers say about one command that ran out of memory or stack here.
 
-    `is_replay`: the log had the command at the start. It then goes unchecked if no voter can tell.
+    Owned by one applier, which applies and answers nothing until the doubt is settled. `is_replay` says that
+    the command was already in the log at the start. Such a failure is accepted unchecked if no voter's record
+    still covers the command.
     """
 
     def __init__(
@@ -25,10 +28,11 @@ class Doubt:
         self.index = index
         self.command = command
         self.answer = answer
-        self.has_sufficed_at: NodeId | None = None  # that replica may have told a caller of its success
+        # A replica at which the command did not run out of memory. It may already have answered a caller.
+        self.has_sufficed_at: NodeId | None = None
         self._is_replay = is_replay
         self._short = {node_id}
-        self._beyond: set[NodeId] = set()  # their records begin later, so they will never tell
+        self._beyond: set[NodeId] = set()  # peers whose records begin after the command, so they cannot say
         self._quorum_at = inf
 
     def hear(self, node_id: NodeId, account: Account) -> None:
@@ -41,7 +45,11 @@ class Doubt:
             self._beyond.add(node_id)
 
     def is_settled(self, now: float, configuration: Configuration, patience_seconds: float) -> bool:
-        """Waits a little for the voters beyond a quorum, since one success counts for more than that."""
+        """Whether the failure can be accepted as the command's outcome.
+
+        After a quorum has failed too, this still waits `patience_seconds` for the other voters, because a
+        single success overrules the quorum.
+        """
         if configuration.has_quorum(list(self._short & configuration.electorate)):
             has_all = configuration.electorate <= self._short
             self._quorum_at = min(self._quorum_at, -inf if has_all else now)

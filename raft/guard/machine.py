@@ -8,32 +8,37 @@ from typing import Final
 
 from raft.state_machine import Scanned
 
-# A mark is the checksum of one entry's decision: a bool, an int, or the type of an exception. It is stored.
+# A mark is the checksum of one command's outcome, if that is a bool, an int, or an exception (of which only
+# the type counts). Marks are stored on disk.
 MARK_BYTES: Final = 4
-NOTHING: Final = bytes(MARK_BYTES)  # the entry has no command, or the command returned another type
-SHORTAGE: Final = b"\xff" * MARK_BYTES  # memory or stack ran out, which may not happen at another replica
+NOTHING: Final = bytes(MARK_BYTES)  # the mark of an entry with no command, or with another type of result
+# The mark of a command that ran out of memory or stack, which may not happen at another replica.
+SHORTAGE: Final = b"\xff" * MARK_BYTES
 
 
 def mark_of(checksum: int) -> bytes:
-    """Returns the mark of a decision."""
+    """Returns the mark for an outcome's checksum. The mark never equals NOTHING or SHORTAGE."""
     return (checksum % 0xFFFF_FFFE + 1).to_bytes(MARK_BYTES)
 
 
 class Guarded(Scanned):
-    """A state machine that marks each outcome, and whose releases can be compared."""
+    """A state machine that computes a mark for each outcome, and can be compared across releases."""
 
     places: frozenset[str]  # the names of the attributes and fields that this release knows
-    all_current: bool  # set by the guard: no member has a release of Assent before 0.7
-    marks: list[bytes]  # of the last apply_some(), which ends after a SHORTAGE
+    all_current: bool  # set by the guard once all members are known to run Assent 0.7 or later
+    marks: list[bytes]  # one for each entry of the last apply_some(), which stops after a SHORTAGE
 
     @abstractmethod
     def scan(self, places: frozenset[str] | None = None) -> Iterator[int | None]:
-        """Of its own places, only those in `places` count."""
+        """Computes the fingerprint in steps, yielding None until the last step.
+
+        If `places` is given, the class's other attributes and fields are left out.
+        """
 
     @abstractmethod
     def describe(self, body: bytes) -> str:
-        """Returns the name of a command, for people."""
+        """Returns the name of a command, for error messages."""
 
     @abstractmethod
     def reset(self) -> None:
-        """Go back to the state before the first command."""
+        """Resets the state to what it was before the first command."""

@@ -1,4 +1,7 @@
-"""Spaces work that holds up calls by what it has cost. Pure: the time is passed in."""
+"""Rate-limits background work that blocks calls: the longer it took, the longer the pause after it.
+
+Pure: the time is passed in.
+"""
 
 from __future__ import annotations
 
@@ -9,30 +12,30 @@ from typing import Final
 SNAPSHOT_FACTOR: Final = 50
 COMPARISON_FACTOR: Final = 50
 JOURNAL_FACTOR: Final = 400
-CREDIT_SECONDS: Final = 3.0  # of a quiet time, no more is saved up
-REPLAY_SECONDS: Final = 3.0  # commands that took longer than this call for a snapshot
-REPLAY_PER_SNAPSHOT: Final = 4  # and they must have taken this many times as long as the last one
+CREDIT_SECONDS: Final = 3.0  # at most this much idle time is credited towards later work
+REPLAY_SECONDS: Final = 3.0  # a snapshot is wanted once the commands since the last took this long
+REPLAY_PER_SNAPSHOT: Final = 4  # they must also have taken this many times as long as the last snapshot
 
 
 class Pace:
     def __init__(self, factor: int) -> None:
         self._factor = factor
-        self.free_at = -inf  # the next such work may begin then
+        self.free_at = -inf  # the earliest time at which the next piece of work may begin
 
     def spend(self, now: float, seconds: float) -> None:
-        """Work of this duration has just ended."""
+        """Charges for work that took `seconds` and has just ended, by moving `free_at` forward."""
         self.free_at = max(self.free_at, now - seconds - CREDIT_SECONDS) + seconds * self._factor
 
 
 class SnapshotPace:
-    """A class gets a snapshot as seldom as its cost demands, and before a replay would take long."""
+    """Decides when to take a snapshot: rarely enough to bound its cost, but before a replay would be slow."""
 
     def __init__(self) -> None:
         self.replay_seconds = 0.0  # spent in commands since the last snapshot began
-        self.is_urgent = False  # one of them must not run again
+        self.is_urgent = False  # one of those commands must not be replayed, since it ran out of memory
         self._pace = Pace(SNAPSHOT_FACTOR)
-        self._began_at: float | None = None  # of the one under way
-        self._held_seconds: float | None = None  # by that one, if a child writes it
+        self._began_at: float | None = None  # when the current snapshot began; None if none is being taken
+        self._held_seconds: float | None = None  # how long the fork blocked commands; None without a child
         self._last_seconds = 0.0
 
     @property
@@ -44,7 +47,7 @@ class SnapshotPace:
         self.replay_seconds, self.is_urgent = 0.0, False
 
     def end(self, now: float) -> float:
-        """Returns for how long commands were held."""
+        """Notes that the snapshot is finished. Returns for how many seconds it blocked commands."""
         assert self._began_at is not None, "no snapshot was begun"
         self._last_seconds, self._began_at = now - self._began_at, None
         held_seconds = self._last_seconds if self._held_seconds is None else self._held_seconds

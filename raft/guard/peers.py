@@ -1,4 +1,8 @@
-"""A guard's talk with its peers: it asks for their accounts, answers them, and knows their programs. Pure."""
+"""Exchanges accounts with the guards of the other members. Pure.
+
+An account asks for a replica's record of outcomes, or answers with it. It also says which attributes and
+fields (places) the sender's class knows.
+"""
 
 from __future__ import annotations
 
@@ -12,16 +16,20 @@ from raft.guard.doubt import Doubt
 from raft.guard.probation import Probation
 from raft.guard.record import Record
 
-ASK_SECONDS: Final = 5.0  # between two questions to a silent member, once nothing waits for it
-TOLD_MARKS: Final = 1 << 18  # the latest; so an account has about a megabyte at most
+ASK_SECONDS: Final = 5.0  # the interval for asking a silent member again, once this replica serves
+TOLD_MARKS: Final = 1 << 18  # an answer has at most this many of the latest marks, about a megabyte
 
 
 class Peers:
-    """Owned by one applier. `question` returns what that wants to know now."""
+    """Asks the peers for their records, and answers their questions.
+
+    Owned by one applier. `question` returns the account that the applier currently wants to send.
+    """
 
     def __init__(self, question: Callable[[], Account], send: Callable[[NodeId, StateReport], None]) -> None:
         self._question, self._send = question, send
-        self.places: dict[NodeId, frozenset[str] | None] = {}  # of each other member, as it last told them
+        # The attribute and field names that each other member last reported; None until it has reported.
+        self.places: dict[NodeId, frozenset[str] | None] = {}
         self.answered: set[NodeId] = set()
         self._ask_at = 0.0
 
@@ -31,7 +39,7 @@ class Peers:
         self.ask(node for node in members if node not in before)
 
     def ask(self, nodes: Iterable[NodeId]) -> None:
-        """Only a doubt asks those that have answered."""
+        """Sends the question to those of `nodes` that have not answered yet, or to all of them in a doubt."""
         question = self._question()
         for node in nodes if question.wanted_index else ():
             if node in self.places and (question.doubted_index or node not in self.answered):
@@ -44,7 +52,9 @@ class Peers:
 
     def answer(self, node: NodeId, asked: Account, record: Record) -> None:
         first_index = max(asked.wanted_index, record.last_index + 1 - TOLD_MARKS)
-        if asked.is_old and not asked.doubted_index:  # only the mark of a shortage is the same in 0.7
+        # Release 0.7 computes marks differently, except the mark for running out of memory. So it gets no
+        # marks unless it asks about such a command.
+        if asked.is_old and not asked.doubted_index:
             first_index = record.last_index + 1
         told = record.since(first_index)
         if asked.is_old and told.marks:

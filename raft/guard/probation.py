@@ -1,11 +1,12 @@
-"""The time after a start in which a replica serves nobody: it must first have the state that it should have.
+"""The probation: the time after a start in which a replica checks its state, and serves nobody.
 
-A replay and a catching up are one case. The witnesses are the replica's own record and those of its peers.
-A decision is wrong if more witnesses have one other than have any further one. So a lone witness is enough,
-and peers outvote a record that a wrong program has left. A state is wrong only as a running replica's is: a
-quorum of several has agreed on another. A lone fingerprint may be of a class that is not deterministic.
+Replaying the log and catching up with the leader are checked in the same way. The evidence is the replica's
+own record and the records of its peers, which are called witnesses.
 
-Pure: the time is passed in.
+A command's outcome is wrong if a different outcome has more witnesses than any other. So a single witness is
+enough, and peers outvote a record that a faulty program has left. A state is wrong only by the rule for a
+running replica: a quorum of several replicas has agreed on another fingerprint. A single fingerprint proves
+nothing, since the class may not be deterministic. Pure: the time is passed in.
 """
 
 from __future__ import annotations
@@ -21,53 +22,66 @@ from raft.guard.journal import Journal
 from raft.guard.machine import MARK_BYTES, SHORTAGE
 from raft.guard.record import Fingerprint, Record
 
-# For the last peers it waits one election timeout. It waits this many without a quorum of them, which may be
-# away or have an earlier release of Assent.
+# Once a quorum has answered, the probation waits one election timeout for the other peers. Without a quorum
+# it waits this many timeouts, since the peers may be down or run an earlier release of Assent.
 LONG_PATIENCE: Final = 3
-MOST_PATIENCE_SECONDS: Final = 1.0  # of a longer election timeout, or the first calls would expire
+MOST_PATIENCE_SECONDS: Final = 1.0  # caps that timeout, or the first calls would expire while waiting
 
 
 class Objection(NamedTuple):
     at: Index
     witnesses: frozenset[NodeId]
-    own: int = 0  # both are 0 if an outcome differs, and not a fingerprint
+    own: int = 0  # the two fingerprints; both are 0 if a command's outcome differs instead
     theirs: int = 0
-    is_of_memory: bool = False  # it has sufficed either here or at the witnesses
+    is_of_memory: bool = False  # the command ran out of memory either here or at the witnesses, not both
 
 
 class Probation:
-    """Owned by one applier. `start_index` is that of the snapshot from which the replica goes on."""
+    """Compares a replay with the records of earlier runs and of the peers.
+
+    Owned by one applier. `start_index` is the index of the snapshot that the replica has loaded. A difference
+    that forbids serving is returned as an Objection.
+    """
 
     def __init__(self, node_id: NodeId, journal: Journal, start_index: Index, timeout_seconds: float) -> None:
-        self.fresh = Record(start_index + 1)  # what this run has seen
-        self.taken: dict[tuple[Index, frozenset[str]], Fingerprint] = {}  # likewise
-        self.waived_index: Index = 0  # something differs here, but is no reason to refuse
-        self.replayed_index: float = inf  # where the first commands since the loaded snapshot begin
+        self.fresh = Record(start_index + 1)  # the marks of the outcomes in this run
+        self.taken: dict[tuple[Index, frozenset[str]], Fingerprint] = {}  # the fingerprints of this run
+        self.waived_index: Index = 0  # the index of a difference that is only logged; 0 if there is none
+        self.replayed_index: float = inf  # where the first batch of commands after the snapshot begins
         own = journal.record.since(start_index + 1)
         both = own.fingerprint, own.agreed
-        # The last run's, while the state is still the one it had. No replay gets to an earlier one.
+        # The previous run's fingerprint of the loaded snapshot. The applier clears this at the first command.
+        # Fingerprints before the snapshot are dropped, since the replay never reaches them.
         self.unchanged = next((it for it in both if it and it.at == start_index), None)
         own.fingerprint, own.agreed = (it if it and it.at > start_index else None for it in both)
         self._journal, self._records = journal, {node_id: own}
         self._configuration = Configuration()
-        self.expected: set[NodeId] = set()  # these have asked something, so they run, and are worth the wait
+        self.expected: set[NodeId] = set()  # peers that sent a question, so they run and are worth the wait
         self._patience_seconds = min(timeout_seconds, MOST_PATIENCE_SECONDS)
         self._judged_index = start_index
-        self._until = inf  # it goes on without the peers from then on; inf before the first look
-        self.is_in_touch = False  # a leader has given entries or a read
+        self._until = inf  # the deadline for the peers' answers; inf until look() is first called
+        self.is_in_touch = False  # a leader has sent committed entries or confirmed a read
         self._knows_leader = False
         self._quorum_at = inf
-        self.is_heard = False  # no further witness is waited for
-        self.waits = True  # for witnesses; nothing is applied meanwhile
+        self.is_heard = False  # enough peers have answered, or the wait for them is over
+        self.waits = True  # the replica still waits for the peers' records, and applies nothing
 
     def hear(self, node_id: NodeId, record: Record) -> None:
-        """Only a peer's first record counts, or a busy cluster would never be caught up with."""
+        """Stores a peer's record.
+
+        Only the first record of each peer counts. Otherwise the end of the probation would keep moving in a
+        busy cluster.
+        """
         if node_id not in self._records:
             self._records[node_id] = record
             self._judged_index = 0
 
     def look(self, now: float, configuration: Configuration, *, knows_leader: bool) -> None:
-        """The peers get their time anew when the first leader is heard, since the network works from then."""
+        """Updates `is_heard` and `waits` from the time and from the answers so far.
+
+        The deadline for the peers restarts when a leader is first heard, since the network works only from
+        then on.
+        """
         if self._until == inf or (knows_leader and not self._knows_leader):
             self._until = now + LONG_PATIENCE * self._patience_seconds
         self._configuration, self._knows_leader = configuration, knows_leader or self.is_in_touch
@@ -95,20 +109,26 @@ class Probation:
         return has_quorum or any(seen == record.agreed for record in self._records.values())
 
     def due(self, least_index: Index, places: frozenset[str]) -> Fingerprint | None:
-        """Returns the next fingerprint to take: the latest agreed one, and then the latest of all."""
+        """Returns the next recorded fingerprint to check: first the latest agreed, then the latest of all."""
         usable = [each for each in self._known() if each.at >= least_index and each.places <= places]
         usable.sort(key=lambda each: (each.at, len(each.places)))
         wanted = [*filter(self.is_agreed, usable)][-1:] + usable[-1:]
         return next((each for each in wanted if each[:2] not in self.taken), None)
 
     def unchecked(self, places: frozenset[str]) -> Fingerprint | None:
-        """Returns an agreed fingerprint that covers commands which no usable one covers."""
+        """Returns the latest agreed fingerprint of the replayed commands if this program cannot check it.
+
+        That is the case if the fingerprint covers attributes or fields that are not in `places`.
+        """
         agreed = [each for each in self._known() if each.at >= self.replayed_index and self.is_agreed(each)]
         latest = max(agreed, key=lambda each: (each.at, each.places <= places), default=None)
         return None if latest is None or latest.places <= places else latest
 
     def objection(self) -> Objection | None:
-        """Judges what is new in `fresh`, and the fingerprints that were `taken`."""
+        """Compares the new marks in `fresh`, and the fingerprints in `taken`, with the witnesses' records.
+
+        Returns the first difference that forbids serving, or None.
+        """
         fresh = self.fresh
         first_index, self._judged_index = max(fresh.first_index, self._judged_index + 1), fresh.last_index
         if not all(_agree(fresh, record, first_index) for record in self._records.values()):
@@ -122,7 +142,8 @@ class Probation:
                     self.waived_index = index
         for theirs in self._known():
             own = self.taken.get(theirs[:2], theirs)
-            # If the last run agrees with them, the state only looks different to this program.
+            # No objection if no command has run and the previous run had the peers' fingerprint. The state is
+            # then the same, and only this program's fingerprint of it differs.
             if own != theirs and not (self.unchanged and self.unchanged[1:] == theirs[1:]):
                 if self.is_agreed(theirs) and not self._journal.is_split:
                     return Objection(own.at, self._witnesses(theirs), own.value, theirs.value)
@@ -141,7 +162,7 @@ def _agree(fresh: Record, other: Record, first_index: Index) -> bool:
 
 
 def _against(own: bytes, words: Mapping[NodeId, bytes]) -> frozenset[NodeId]:
-    """Returns the witnesses that outvote this replica. One without a word abstains."""
+    """Returns the nodes whose marks in `words` outvote the mark `own`. A node with an empty mark abstains."""
     ranking = [*Counter(filter(None, words.values())).most_common(2), (own, 0), (own, 0)]
     (top, votes), (_, next_votes) = ranking[:2]
     if top == own or votes == next_votes:

@@ -1,4 +1,4 @@
-"""Reads the whole state for a snapshot or a fingerprint: in this process, or in a child if it may."""
+"""Reads the whole state for a snapshot or a fingerprint, in this process or in a forked child."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from raft.guard.machine import Guarded
 
 log = logging.getLogger("assent.guard")
 
-FORK_STEPS: Final = 32  # a smaller state is read about as quickly as a process is forked
+FORK_STEPS: Final = 32  # a state of fewer scan steps is read about as quickly as a process is forked
 LONG_PAUSE_SECONDS: Final = 0.5
 _FINGERPRINT_BYTES: Final = 8
 
 
 class Reading:
-    """Owned by one applier. After a child has failed, the next state is read in this process."""
+    """Reads a large state in a child if `may_fork` is set, and any other state in this process.
+
+    Owned by one applier. After a child has failed, the next read happens in this process.
+    """
 
     def __init__(self, machine: Guarded, now: Callable[[], float], *, may_fork: bool) -> None:
         self._machine = machine
@@ -28,14 +31,17 @@ class Reading:
         self.forks = Forks(now)
 
     def snapshot(self) -> tuple[Iterator[bytes], bool]:
-        """Returns the slices, and whether they are of a copy. They raise Unstorable or ChildFailed."""
+        """Returns the snapshot's slices, and whether a forked child produces them from a copy of the state.
+
+        Iterating over the slices can raise Unstorable or ChildFailed.
+        """
         slices = self._machine.snapshot()
-        head = next(slices)  # the first slice must not be waited for
+        head = next(slices)  # computed here, since the caller needs the first slice at once
         rest, is_copy = self._run(slices)
         return chain([head], rest), is_copy
 
     def scan(self, places: frozenset[str]) -> tuple[Iterator[int | None], bool]:
-        """Likewise for the steps of a fingerprint."""
+        """Returns the steps that compute a fingerprint, and whether a forked child runs them."""
         steps = self._machine.scan(places)
         pieces, is_copy = self._run(b"" if it is None else it.to_bytes(_FINGERPRINT_BYTES) for it in steps)
         return (int.from_bytes(piece) if piece else None for piece in pieces), is_copy
@@ -50,7 +56,10 @@ class Reading:
         return self._watched(pieces), False
 
     def _is_large(self) -> bool:
-        """The state may have grown since it was last read, so its first steps are counted."""
+        """Whether the state is large enough for a fork.
+
+        A state that was small may have grown since the last read, so its first steps are counted again.
+        """
         if self._machine.steps < FORK_STEPS:
             try:
                 for _ in zip(range(FORK_STEPS + 1), self._machine.scan()):
@@ -74,7 +83,7 @@ class Reading:
         log.warning("event=child_failed reason=%r remedy=%r", str(error), remedy)
 
     def note_pause(self, seconds: float) -> None:
-        """Calls were held up for this long."""
+        """Suggests forks in a warning if reading the state blocked calls for a long time (`seconds`)."""
         if seconds >= LONG_PAUSE_SECONDS and not self._may_fork:
             remedy = "pass settings=ReplicaSettings(forks=True), and a child process reads the state"
             log.warning("event=long_pause seconds=%.1f remedy=%r", seconds, remedy)

@@ -1,4 +1,7 @@
-"""What a replica has seen of the log's effects: the mark of each outcome, and two fingerprints. Pure."""
+"""A replica's record of what the log produced. Pure.
+
+The record has a checksum of each command's outcome (a mark), and two checksums of the state (fingerprints).
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,11 @@ from typing import Final, NamedTuple
 from raft.core.entries import Index
 from raft.guard.machine import MARK_BYTES
 
-KEPT_MARKS: Final = 1 << 20  # at least; a longer replay begins unchecked
+KEPT_MARKS: Final = 1 << 20  # at least this many are kept; older entries are replayed unchecked
 
 
 class Fingerprint(NamedTuple):
-    """The state after the entry at `at`, as far as it lies in `places`."""
+    """A checksum of the state after the entry at index `at`, over the attributes and fields in `places`."""
 
     at: Index
     places: frozenset[str]
@@ -22,21 +25,24 @@ class Fingerprint(NamedTuple):
 @dataclass(slots=True)
 class Record:
     first_index: Index = 1
-    marks: bytearray = field(default_factory=bytearray)  # of consecutive entries
-    fingerprint: Fingerprint | None = None  # the latest
-    agreed: Fingerprint | None = None  # the latest that a quorum of several replicas has had
+    marks: bytearray = field(default_factory=bytearray)  # one for each entry from first_index on
+    fingerprint: Fingerprint | None = None  # the latest fingerprint of this replica
+    agreed: Fingerprint | None = None  # the latest fingerprint that a quorum of several replicas shared
 
     @property
     def last_index(self) -> Index:
         return self.first_index + len(self.marks) // MARK_BYTES - 1
 
     def between(self, first_index: Index, last_index: Index) -> bytes:
-        """Returns those marks of this range that the record has."""
+        """Returns the marks from `first_index` to `last_index` inclusive, as far as the record has them."""
         start, end = (max(0, index - self.first_index) for index in (first_index, last_index + 1))
         return bytes(self.marks[start * MARK_BYTES : end * MARK_BYTES])
 
     def put(self, first_index: Index, marks: bytes | bytearray) -> None:
-        """Replaces all from `first_index` on. After a gap, the earlier marks go, too."""
+        """Replaces all marks from `first_index` on.
+
+        If that leaves a gap, the earlier marks are dropped too.
+        """
         if first_index != self.last_index + 1:
             if self.first_index <= first_index <= self.last_index:
                 del self.marks[(first_index - self.first_index) * MARK_BYTES :]
@@ -50,7 +56,7 @@ class Record:
             del self.marks[: -KEPT_MARKS * MARK_BYTES]
 
     def since(self, first_index: Index) -> Record:
-        """Returns a copy without the earlier marks."""
+        """Returns a copy without the marks before `first_index`."""
         first_index = min(max(first_index, self.first_index), self.last_index + 1)
         marks = bytearray(self.between(first_index, self.last_index))
         return Record(first_index, marks, self.fingerprint, self.agreed)

@@ -1,4 +1,4 @@
-"""Why a replica of a class does not serve, or serves unchecked, and how its owner goes on. Texts only."""
+"""The messages that say why a replica refuses to serve, or serves unchecked, and what to do. Texts only."""
 
 from __future__ import annotations
 

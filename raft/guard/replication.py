@@ -1,4 +1,8 @@
-"""The replication actor of a class: leaves a snapshot at a stop, and keeps a way back from a wrong one."""
+"""The replication actor of a replicated class.
+
+It writes a snapshot at a clean stop. It also keeps older snapshots until a quorum has confirmed a newer
+state, so that the replica can go back if a faulty program wrote the latest snapshot.
+"""
 
 from __future__ import annotations
 
@@ -19,27 +23,30 @@ from raft.storage import DiskFull, MemoryStorage, Storage
 
 log = logging.getLogger("assent.guard")
 
-KEPT_SEGMENTS: Final = 8  # a longer log does not wait for a quorum to confirm a snapshot
+KEPT_SEGMENTS: Final = 8  # with more spent log segments than this, older snapshots are no longer kept
 
 LastState = Callable[[], tuple[Index, Iterator[bytes]] | None]
 
 
 class SnapshotWish(NamedTuple):
-    """Whether the schedule may take a snapshot now, and whether a long replay calls for one."""
+    """From the applier: whether a snapshot is allowed now, and whether a long replay calls for one."""
 
     is_allowed: bool
     is_wanted: bool
-    confirmed_index: int  # a quorum has had the same state here, so no earlier snapshot is needed
+    confirmed_index: int  # a quorum had the same state at this index, so no earlier snapshot is needed
 
 
 class DropSkipped(NamedTuple):
-    """The state from a former snapshot is right, so the snapshots that the start passed over can go."""
+    """From the applier: the start from an older snapshot proved right, so delete the newer, skipped ones."""
 
-    then: Callable[[], None]  # called once they are gone
+    then: Callable[[], None]  # called after the snapshots are deleted
 
 
 class GuardedReplication(IntroducingReplication):
-    """`last_state` gives the applier's state once the loop has ended, or raises Unstorable."""
+    """A replication actor that keeps fallback snapshots, and writes a snapshot when it stops.
+
+    `last_state` returns the applier's state once the loop has ended, or raises Unstorable.
+    """
 
     def __init__(
         self, core: Core, storage: Storage, home: Home | None, last_state: LastState, patience_seconds: float
@@ -49,14 +56,16 @@ class GuardedReplication(IntroducingReplication):
         self._wal = storage if isinstance(storage, WriteAheadLog) else None
         self._confirmed_index: Index = 0
         self._start_index = core.snapshots.index
-        self._patience_seconds = patience_seconds  # of a stop, for the next commit
-        self._progress: tuple[list[Index], float] | None = None  # of a stop: _known_indexes(), and since when
+        self._patience_seconds = patience_seconds  # how long a stop waits for the next commit
+        # Set once a stop is requested: the last result of _known_indexes(), and the time at which it changed.
+        self._progress: tuple[list[Index], float] | None = None
         self._local |= {SnapshotWish: self._note_wish, DropSkipped: self._drop_skipped}
         self._snapshot_manager.is_paused = True
         self._snapshot_manager.kept = self._kept
 
     def on_start(self) -> None:
-        # An earlier program may have run these entries. So a peer that lacks them gets the snapshot instead.
+        # Drop the entries that the snapshot covers. An earlier program may have run them, so a peer that
+        # lacks them must get the snapshot instead of running them with its own program.
         self._core.compact(self._core.snapshots.index)
         super().on_start()
 
@@ -69,9 +78,11 @@ class GuardedReplication(IntroducingReplication):
         manager.take_if_due()
 
     def _kept(self) -> frozenset[Index]:
-        """Returns the newest confirmed snapshot, and the next one, which a quorum will confirm first.
+        """Returns the indexes of the snapshots that must not be deleted.
 
-        That of the start stays as long, because the program may have changed there.
+        These are the newest snapshot that a quorum has confirmed, and its successor, which will be confirmed
+        next. The snapshot loaded at the start also stays until a later one is confirmed, because the program
+        may have changed at that point.
         """
         space = self._space
         if self._wal is None or space.is_low or space.spent_segments > KEPT_SEGMENTS:
@@ -88,26 +99,34 @@ class GuardedReplication(IntroducingReplication):
 
     # -- a clean stop ----------------------------------------------------------------------------------
 
-    # Whatever a replica has acknowledged may be committed. If its last snapshot lacked that, the next program
-    # would run it. So from the wish to stop on, it takes no new command, and waits for those in its log.
+    # Any entry that a replica has acknowledged may be committed. If the final snapshot lacked that entry, the
+    # next program would run it. So once a stop is requested, the replica accepts no new command, and waits
+    # for the commands in its log to commit.
 
     def may_stop(self) -> bool:
         core = self._core
         if self._progress is None or self._progress[0] != self._known_indexes():
             self._progress = self._known_indexes(), self.now()
             self._commit_delay.end()
-            core.heartbeat()  # it tells the commit index also to peers that take no more entries
+            core.heartbeat()  # a heartbeat gives the commit index even to peers that accept no entries
             self._drive()
         return core.delivered_index == core.commit_index and not self._awaits_commits()
 
     def _known_indexes(self) -> list[Index]:
-        """Returns the commit index, and on a leader how much of it each live peer can be told."""
+        """Returns the commit index.
+
+        On a leader, it is followed by that index capped at each live peer's log.
+        """
         core = self._core
         live = (peer.match_index for peer in core.progress.values() if peer.is_live and peer.sender is None)
         return [core.commit_index, *(min(core.commit_index, index) for index in live)]
 
     def _awaits_commits(self) -> bool:
-        """Whether this log has commands that are not committed, or a peer may have some and not know."""
+        """Whether a stop must wait: this log has uncommitted commands, or a live peer lacks committed
+        entries.
+
+        Returns False after `patience_seconds` without progress.
+        """
         core = self._core
         if self._progress is None or self.now() - self._progress[1] >= self._patience_seconds:
             return False
@@ -120,11 +139,13 @@ class GuardedReplication(IntroducingReplication):
         if self._progress is not None and type(message) is AppendEntries:
             known = max(0, self._core.last_index - message.prev_index)
             if any(kind == EntryKind.COMMAND for _, kind, _ in message.batch.entries[known:]):
-                return  # as if it were lost
+                return  # a stopping replica accepts no new command, so drop the message
         super()._step(sender, message)
 
     def _propose(self, message: Propose) -> None:
-        if self._progress is None or message.tickets:  # a forwarder repeats its own for the next leader
+        # A stopping replica drops forwarded commands, which have no tickets. Their sender repeats them to the
+        # next leader.
+        if self._progress is None or message.tickets:
             super()._propose(message)
 
     def _must_wait(self, message: object) -> bool:
@@ -146,7 +167,7 @@ class GuardedReplication(IntroducingReplication):
             return
         index, slices = state
         if index == core.snapshots.index and not isinstance(storage, WriteAheadLog | MemoryStorage):
-            return  # a storage of the user's need not be able to replace a snapshot
+            return  # a custom storage need not support replacing a snapshot at the same index
         term = core.log.term_at(index)
         assert term is not None, f"a snapshot at {index} of a log from {core.log.first_index}"
         storage.begin_snapshot(index, term, core.configurations.at(index).encode())

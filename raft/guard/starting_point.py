@@ -1,8 +1,9 @@
-"""Chooses the snapshot from which a replica starts, since a wrong program may have left the newest ones.
+"""Chooses the snapshot from which a replica starts, since a faulty program may have written the newest.
 
-Nobody knows when the state went wrong, and an earlier snapshot may be followed by commands that only an
-earlier program runs rightly. So they are tried in turn, back to the last confirmed one. None is deleted
-before a probation has accepted another. The journal keeps the choice for the next start.
+It is unknown when the state went wrong, and an older snapshot may be followed by commands that only an older
+program runs correctly. So the snapshots are tried in turn, back to the last that a quorum confirmed. No
+snapshot is deleted before the check after a start (the probation) has accepted another. The journal stores
+the choice for the next start.
 """
 
 from __future__ import annotations
@@ -12,7 +13,11 @@ from raft.guard.journal import Journal
 
 
 class StartingPoint:
-    """`starts` are the snapshots from which the log goes on, oldest first. 0 is the first state."""
+    """The snapshot that was loaded (`index`), and the alternatives to it.
+
+    `starts` are the indexes of the snapshots from which the log can be replayed, oldest first. 0 stands for
+    the initial state.
+    """
 
     def __init__(self, journal: Journal, starts: list[Index], index: Index) -> None:
         self._journal, self.index = journal, index
@@ -21,7 +26,10 @@ class StartingPoint:
         self.is_former = any(each > index for each in starts)
 
     def choose_next(self) -> bool:
-        """Chooses the one before this, and after the oldest the newest. False if there is no other."""
+        """Makes the next start use the previous snapshot, or the newest after the oldest has been tried.
+
+        Returns False if there is no other snapshot.
+        """
         if len(self.choices) < 2 and not self.is_former:
             return False
         self._journal.skip_from(self.index if self.choices[0] < self.index else 0)

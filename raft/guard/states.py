@@ -1,14 +1,15 @@
 """The states of a guard, and what a replica may do in each. Data only.
 
-A start leads from ASKING through REPLAYING, and ALONE while no peer is reached, to SERVING. A command that
-runs out of memory leads through DOUBTING and SETTLED, and then back. FENCED ends with the process.
+After a start, a replica goes from ASKING through REPLAYING to SERVING, and is ALONE in between while no peer
+answers. A command that runs out of memory leads through DOUBTING and SETTLED, and then back. FENCED lasts
+until the process ends.
 """
 
 from enum import Enum
 
 
 class State(Enum):
-    """A replica `applies` the log, `answers` queries, `stores` snapshots, and `proposes` its own commands."""
+    """Says whether a replica applies the log, answers queries, stores snapshots, and proposes."""
 
     # fmt: off
     #           applies answers stores proposes
