@@ -3,13 +3,13 @@
 A node accepts the messages with a peer's tag from other nodes, and never the messages of its own actors.
 Entries travel in the same bytes as the write-ahead log holds.
 
-Messages about elections, heartbeats and read indexes use a separate express connection:
-they overtake entries and snapshots, and mean the same whatever arrives before them. TimeoutNow does not,
-since its receiver needs the entries before it to win. Nor do the answers to entries and snapshots, which must
-keep their order.
+Messages about elections, heartbeats and read indexes use a separate express connection. They may overtake
+entries and snapshots, because their meaning does not depend on earlier messages. TimeoutNow is not express,
+since its receiver needs the preceding entries to win. Nor are the answers to entries and snapshots, which
+must keep their order.
 
 On one connection, heartbeats would wait behind megabytes of log for a node that has fallen behind. Over a
-slow link, leaders lost their majority that way. Sending less at a time would slow down every node that
+slow link, a leader would lose its majority that way. Sending less at a time would slow down every node that
 catches up. Priorities within one connection come too late for data that libzmq and the kernel already hold.
 The cost: two nodes need four connections, and an answered heartbeat does not prove that earlier appends
 arrived, so the leader asks for that separately.
