@@ -1,7 +1,8 @@
 """The proposer of a replica that takes commands in any role.
 
-It numbers them within its session, and sends them to the leader until its own applier has their answers.
-The applier drops repetitions (raft/applier/sessions.py), so the leader need not answer or remember anything.
+The proposer numbers the commands within its session, and sends them to the leader until its own applier has
+their answers. The applier drops duplicates (raft/applier/sessions.py), so the leader need not answer or
+remember anything.
 """
 
 from __future__ import annotations
@@ -18,14 +19,20 @@ from raft.envelope import FORMAT, HEAD, MARK, Answered, Forward, opening
 from raft.proposer.commands_in_flight import Abandonment, Command, Stage
 from raft.proposer.proposer_actor import ProposerActor
 
-# No further command leaves while this much is unanswered. With the largest command, it fits into a frame.
+# No further command is sent while this many bytes are unanswered. This plus the largest command fits into a
+# frame.
 WINDOW_BYTES: Final = 512 << 10
-MAX_PAUSE_FACTOR: Final = 4  # the pause before a repetition doubles up to this many times the first one
-ATTENDED_SECONDS: Final = 1.0  # after the last request; then commits may wait to be applied together
+MAX_PAUSE_FACTOR: Final = 4  # the pause before a resend doubles up to this multiple of the first pause
+# For this long after a request, commits are applied at once. After that they may be delayed and applied in
+# batches.
+ATTENDED_SECONDS: Final = 1.0
 
 
 class ForwardingProposer(ProposerActor):
-    """`session_name` differs for each run. A command's number is its ticket."""
+    """Forwards commands to the leader, and resends them until they are applied here.
+
+    `session_name` must differ for each run. A command's number in the session is its ticket.
+    """
 
     def __init__(self, session_name: bytes, repeat_seconds: float, **others: Any) -> None:
         super().__init__(**others)
@@ -36,9 +43,9 @@ class ForwardingProposer(ProposerActor):
         self._sent: OrderedDict[int, Command] = OrderedDict()
         self._sent_bytes = 0
         self._repeat_seconds = self._pause_seconds = repeat_seconds
-        self._repeat_at = 0.0  # if no answer has come by then
+        self._repeat_at = 0.0  # when to resend, unless an answer arrives first
         self._refused_queries: list[int] = []
-        self._attended_until = inf  # inf: it is not attended
+        self._attended_until = inf  # until when commits must be applied at once; inf while idle
         self._handlers[Answered] = self._on_answered
 
     def on_start(self) -> None:
@@ -119,7 +126,8 @@ class ForwardingProposer(ProposerActor):
                 command.result = answer
                 self._advance(command, Stage.APPLIED)
                 self._on_end(command)
-        # The session was forgotten, or a snapshot has commands without their answers.
+        # Give up on commands whose outcome is lost: all of them if the session was evicted, or those that a
+        # snapshot covers without their answers.
         lost = inf if message.session != self._session else message.last
         self._session = message.session
         for number in [number for number in self._sent if number <= lost] if lost else ():

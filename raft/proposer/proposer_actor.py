@@ -100,15 +100,16 @@ class ProposerActor(Actor):
         self._is_fenced = False
         self._fence_reason = ""
         self._is_leader = False
-        self._members: frozenset[NodeId] = frozenset()  # the others in the configuration in force
+        self._members: frozenset[NodeId] = frozenset()  # the other members of the current configuration
         self._leaving: dict[NodeId, float] = {}  # removed members, and when to disconnect them
-        self._unconnected: dict[NodeId, tuple[str, int]] = {}  # endpoint and id, where connecting has failed
-        self._connect_at = 0.0  # when these are tried next
+        # The members to which connecting has failed, with their endpoints and storage ids.
+        self._unconnected: dict[NodeId, tuple[str, int]] = {}
+        self._connect_at = 0.0  # when to retry those members
         # The ticket of the transfer that a leader begins before it stops; None before that.
         self._last_transfer_ticket: int | None = None
-        self._has_successor = True  # False: nobody could take over, so it stops as the leader
+        self._has_successor = True  # False if no node could take over, so this node stops as leader
         self._tickets = count(1)
-        self._commands: dict[int, Command] = {}  # under way, by ticket
+        self._commands: dict[int, Command] = {}  # the pending commands, by ticket
         self._queries: dict[int, Query] = {}
         self._errands: dict[int, Errand] = {}
         # When deadlines are checked next; None while nothing is under way.
@@ -166,7 +167,10 @@ class ProposerActor(Actor):
         self._schedule(now)
 
     def may_stop(self) -> bool:
-        """A leader hands over first, so that the others need not wait for an election timeout."""
+        """Whether the actor may stop now.
+
+        A leader first transfers its leadership, so that the others need not wait for an election timeout.
+        """
         if self._last_transfer_ticket is None and self._is_leader:
             self._last_transfer_ticket = next(self._tickets)
             self.send_local("replication", TransferLeadership(self._last_transfer_ticket, None))
@@ -212,7 +216,7 @@ class ProposerActor(Actor):
         self.hand_over("replication", Propose(list(commands), [1] * len(bodies), bodies, notices))
 
     def _take_forwarded(self, node: NodeId, message: Forward) -> None:
-        """The sender repeats whatever is dropped here, or refused by replication."""
+        """Proposes another replica's commands. The sender resends any that are dropped or refused here."""
         bodies = [body for body in message.bodies if len(body) <= MOST_COMMAND_BYTES + HEAD.size]
         if bodies and self._is_leader and node in self._members:
             self.hand_over("replication", Propose([], [], bodies))
@@ -273,7 +277,10 @@ class ProposerActor(Actor):
         self._on_role(change)
 
     def _fence(self, message: NodeFenced) -> None:
-        """The applier answers no more. Other nodes will apply the commands that are in the log."""
+        """Fails the pending requests, since the fenced applier answers no more.
+
+        The outcome of a command is unknown, because other nodes will still apply the commands in the log.
+        """
         self._is_fenced, self._fence_reason = True, message.mark.reason
         if message.mark.is_disputed:
             self._fence_reason += ". If its data is the right one, stop all replicas and recover() it"
@@ -313,7 +320,7 @@ class ProposerActor(Actor):
     def _connect_again(self, now: float) -> None:
         self._connect_at = now + CONNECT_AGAIN_SECONDS
         for node, place in list(self._unconnected.items()):
-            with suppress(EndpointUnusable):  # it was logged the first time
+            with suppress(EndpointUnusable):  # _connect() has logged the error already
                 self.connect_peer(node, *place)
                 del self._unconnected[node]
 
@@ -339,7 +346,7 @@ class ProposerActor(Actor):
             self.send_local("replication", errand.question)
 
     def _on_snapshot_opened(self, message: SnapshotOpened) -> None:
-        """The program wanted the snapshot taken, and not its content."""
+        """Answers with the snapshot's index and closes it: the program only wanted a snapshot taken."""
         errand = self._errands.get(message.ticket)
         if errand is not None:
             assert isinstance(errand.question, OpenSnapshot), f"{errand.question} opened a snapshot"
