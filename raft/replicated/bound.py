@@ -1,4 +1,4 @@
-"""A command or query of a running replica, with the ways to call it."""
+"""Binds a command or query to a running replica, as a function that can be called, awaited or polled."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from raft.proposer.commands_in_flight import Command, Query
 from raft.replica import Replica
 from raft.replicated.machine import ObjectMachine
 
-LOOK_SECONDS: Final = 0.5  # a waiter also asks this often, so that it learns of a fence or a stop
+LOOK_SECONDS: Final = 0.5  # wait() also repeats its query this often, to notice a fence or a stop
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Where calls go. `finish` runs the loop of a replica that has no thread."""
+    """The replica to which calls go.
+
+    `finish` is set if the replica has no thread of its own. It runs the loop until a request has its answer.
+    """
 
     replica: Replica
     machine: ObjectMachine
@@ -30,7 +33,7 @@ class Target:
 
 
 def bind(target: Target, name: str, seconds: float) -> Callable[..., Any]:
-    """Returns a function with the attributes that methods.py describes."""
+    """Returns the callable for the method `name`, with the attributes that methods.py describes."""
     call = _function(target, name, _Call(target, name, seconds, is_local=False))
     vars(call)["within"] = lambda timeout_seconds: bind(target, name, timeout_seconds)
     if not target.machine.calls.methods[name].is_command:
@@ -82,7 +85,10 @@ class _Call:
 
 
 class _Wait(_Call):
-    """Asks again after each change. It listens before it asks, so no change falls between the two."""
+    """Repeats a query after each change of the state, until the result is true.
+
+    The listener is registered before each query, so that no change is missed.
+    """
 
     def run(self, body: bytes, seconds: float) -> Any:
         target, was_false = self._target, False
@@ -114,7 +120,7 @@ class _Wait(_Call):
 
 
 class _Bell:
-    """An event of the running loop that any thread may set."""
+    """An asyncio event that any thread may set."""
 
     def __init__(self) -> None:
         self._loop, self._event = asyncio.get_running_loop(), asyncio.Event()

@@ -18,14 +18,15 @@ from raft.replicated.values import STEP_BYTES, Reader, Writer
 from raft.state_machine import Restorer
 
 SNAPSHOT_HEAD: Final = b"ASSENTOB%c" % FORMAT
-TRIAL_STEPS: Final = 4  # of a snapshot, after the first call of each command
+TRIAL_STEPS: Final = 4  # after a command's first call, this many snapshot steps test for unstorable values
 
 
 class ObjectMachine(Guarded):
-    """Has a copy of the `first` state, so nobody else can reach its own."""
+    """Runs commands on a private copy of the object `first`, so that no other code can change the state."""
 
-    fingerprint_version = 7  # release 0.6 has a checksum of its places here
-    _shares = False  # the last snapshot that was read has shared values, so no member has release 0.6
+    fingerprint_version = 7  # a constant; release 0.6 used a checksum of its attribute and field names
+    # The last restored snapshot used shared values, which shows that no member runs release 0.6.
+    _shares = False
 
     def __init__(self, first: Replicated) -> None:
         if not isinstance(first, Replicated):
@@ -42,15 +43,18 @@ class ObjectMachine(Guarded):
         self._notes = notes.written(dict.fromkeys(self.values.by_name.values()))
         self.places = self.values.places | {f"self.{name}" for name in self.names}
         self._tried: set[str] = {""}
-        # Methods see no variable of the thread that happens to run them, such as its rounding of decimals.
+        # Methods run in an empty context, so they do not see the calling thread's context variables, such as
+        # its decimal rounding.
         self._context = Context()
-        self._listeners: set[Callable[[], None]] = set()  # of other threads
+        self._listeners: set[Callable[[], None]] = set()  # other threads add and remove listeners
 
     def reset(self) -> None:
         object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
-        self._retired: frozenset[str] = frozenset()  # attributes that only another program's __init__ sets
-        self._deleted: frozenset[str] = frozenset()  # such ones that a command has deleted
-        self._shared: set[str] = set()  # frozen types whose values a restore has parted
+        # Attributes from a snapshot that another release's __init__ sets, but this release's does not.
+        self._retired: frozenset[str] = frozenset()
+        self._deleted: frozenset[str] = frozenset()  # attributes from an __init__ that a command deleted
+        # Frozen types of which one value had several references when the restored snapshot was written.
+        self._shared: set[str] = set()
         self.steps = len(self.first) // STEP_BYTES
 
     @contextmanager
@@ -63,7 +67,7 @@ class ObjectMachine(Guarded):
             self._listeners.discard(listener)
 
     def tell_change(self) -> None:
-        with suppress(KeyError):  # another thread has taken the last one out
+        with suppress(KeyError):  # another thread has just removed the last listener
             while self._listeners:
                 self._listeners.pop()()
 
@@ -72,7 +76,7 @@ class ObjectMachine(Guarded):
 
     @property
     def all_current(self) -> bool:
-        """Set it once no member has release 0.6. Then values may get a form that 0.6 cannot read."""
+        """True once no member runs release 0.6. Values may then be encoded in forms that 0.6 cannot read."""
         return self.values.all_current
 
     @all_current.setter
@@ -106,12 +110,12 @@ class ObjectMachine(Guarded):
         return answers
 
     def run(self, index: int, body: bytes) -> tuple[bytes, bytes]:
-        """Returns the outcome of a command, and its mark."""
+        """Runs a command. Returns its encoded outcome, and the checksum (mark) that the guard records."""
         name, answer, mark = self.calls.run(self.state, body, is_command=True)
         if name not in self._tried:
             self._tried.add(name)
             try:
-                with suppress(MemoryError):  # a snapshot reports it
+                with suppress(MemoryError):  # the next real snapshot reports a lack of memory
                     deque(islice((writer := self.writer()).slices(), TRIAL_STEPS), maxlen=0)
                     self._refuse_itself(writer)
             except Unstorable as error:
@@ -124,17 +128,29 @@ class ObjectMachine(Guarded):
         return [run(self.calls.run, self.state, body, is_command=False)[1] for body in bodies]
 
     def _content(self) -> list[Any]:
-        """The attributes, and then the names that an __init__ has known, with the notes for a reader."""
+        """Returns what a snapshot stores.
+
+        That is the attributes, then the names that any release's __init__ has set, and notes for the reader
+        of the snapshot.
+        """
         attributes = dict(sorted(vars(self.state).items()))
-        known = sorted({*self.names, *self._retired, *self._deleted})  # or a rollback would set them anew
+        # Keep the names of other releases too, or a rollback would give those attributes their initial values
+        # again.
+        known = sorted({*self.names, *self._retired, *self._deleted})
         return [attributes, (*known, self._notes)]
 
     def writer(self) -> Writer:
-        """Refuses only what no release can store, so it does the same at each replica."""
+        """Returns a writer for a trial snapshot.
+
+        The writer refuses only values that no release can store, so it gives the same result at each replica.
+        """
         return Writer(self.values, self._content(), "self")
 
     def scan(self, places: frozenset[str] | None = None) -> Iterator[int | None]:
-        """Of the attributes and fields that an __init__ or a type declares, only those in `places` count."""
+        """Computes the state's fingerprint in steps, yielding None until the last step.
+
+        An attribute or field that an __init__ or a type declares counts only if it is in `places`.
+        """
         places, declared = self.places if places is None else places, self._retired.union(self.names)
         attributes = sorted(vars(self.state).items())
         counted = {
@@ -147,7 +163,9 @@ class ObjectMachine(Guarded):
     def snapshot(self) -> Iterator[bytes]:
         yield SNAPSHOT_HEAD
         attributes, _ = content = self._content()
-        if self._shares:  # from the start, or each restore would add a copy of the first occurrences
+        # Share values from the start. Otherwise each restore would add another copy of their first
+        # occurrences.
+        if self._shares:
             writer = Writer(self.values, content, "self", waste_bytes=0)
         else:
             writer = self.values.writer(content, "self", is_for_all=True)
@@ -165,7 +183,10 @@ class ObjectMachine(Guarded):
         yield notes.trailer((), frozenset(spare))
 
     def _refuse_itself(self, writer: Writer) -> None:
-        """A replicated dataclass is a stored type, too. But it would come back as a second object."""
+        """Raises Unstorable if the state contains a reference to the replicated object itself.
+
+        A replicated dataclass is a storable type, but the reference would be restored as a second object.
+        """
         if type(self.state) in self.values.by_type and any(each is self.state for each in writer.found):
             raise Unstorable("the state refers to `self`, which cannot be replicated. Pass it to the method")
 
@@ -188,7 +209,11 @@ class _Restorer:
         self._reader.feed(data[len(head) :])
 
     def finish(self) -> None:
-        """An attribute that the writer's __init__ did not know has its first value, as after a replay."""
+        """Installs the restored attributes.
+
+        An attribute that the writing release's __init__ did not set gets its initial value, as it would after
+        a replay.
+        """
         machine = self._machine
         attributes, known = self._reader.finish(self._drop_unused)
         if added := set(machine.names).difference(known, attributes):
@@ -204,7 +229,11 @@ class _Restorer:
         machine.tell_change()
 
     def _drop_unused(self, content: list[Any], spare: frozenset[str]) -> None:
-        """Any other attribute stays. The snapshot may be an older program's, and a command may migrate it."""
+        """Drops the attributes that this release does not know and that the snapshot lists as `spare`.
+
+        Any other attribute stays, because the snapshot may come from an older program, and a command may
+        still migrate the attribute.
+        """
         attributes, _ = content
         for name in set(attributes).difference(self._machine.names):
             if f"self.{name}" in spare:
@@ -213,6 +242,9 @@ class _Restorer:
 
 
 def _notes_in(content: list[Any]) -> bytes:
-    """Release 0.6 takes them for the name of an attribute that is gone."""
+    """Returns the notes, which a snapshot stores among the attribute names.
+
+    Release 0.6 ignores them there, as if they were the name of a deleted attribute.
+    """
     _, known = content
     return next((each for each in known if type(each) is bytes), b"")
