@@ -1,4 +1,4 @@
-"""Which calls there are: the methods of all services, for gRPC and for the JSON gateway.
+"""The table of etcd's calls: the methods of all services, for gRPC and for the JSON gateway.
 
 Each service has a file, whose METHODS are added here.
 """
