@@ -1,8 +1,8 @@
 """The replication actor of a node of the service. Knows the core, its messages and the clock.
 
-As the leader, it checks changes of the members and takes those that repair the cluster.
+On the leader, it checks membership changes, and makes those that repair the cluster.
 
-All proposals pass this actor, so it is also the one that writes the date into the log.
+All proposals pass this actor, so it also writes the timestamps into the log.
 """
 
 from __future__ import annotations
@@ -65,16 +65,17 @@ _REMEDIES: Final[dict[str, Any]] = {
     "new name. If this node was just restored, stop the nodes of the earlier restore, and restore it again. "
     "For a new cluster, stop all nodes and empty their directories",
 }
-# Writes share a time, and so the entry that tells it, unless they follow a pause or the time has grown old.
+# Consecutive writes share one timestamp entry. A new one is written after a pause of PAUSE_SECONDS, or when
+# the last is OLD_TIME_SECONDS old.
 PAUSE_SECONDS: Final = 0.01
 OLD_TIME_SECONDS: Final = 0.1
-QUIET_SECONDS: Final = 3.0  # without an answer; then a node of the same name may take a member's place
-HEARD_SECONDS: Final = 2.0  # for which the gateway's news of other nodes counts
+QUIET_SECONDS: Final = 3.0  # after a member is silent this long, a node of its name may replace it
+HEARD_SECONDS: Final = 2.0  # how long the gateway's reports about other nodes stay valid
 
 
 @dataclass(slots=True)
 class SnapshotWanted:
-    """applier to replication, at each tick: the log takes long to replay, though it has few entries."""
+    """applier to replication, at each tick: take a snapshot, since the log is short but slow to replay."""
 
 
 class StoreReplication(ReplicationActor):
@@ -90,8 +91,11 @@ class StoreReplication(ReplicationActor):
         clocks: Clocks | None = None,
         **others: Any,
     ) -> None:
-        """A spare takes the place of a voter that is silent for `spare_after_timeouts` election timeouts.
-        Without `clocks`, revisions get no times."""
+        """Creates the actor.
+
+        A spare replaces a voter that is silent for `spare_after_timeouts` election timeouts. Without
+        `clocks`, revisions get no timestamps.
+        """
         super().__init__(core, storage, home=home._replace(**_REMEDIES), **others)
         self._local[ChangeVoters] = self._change_voters
         self._local[SnapshotWanted] = self._take_wanted_snapshot
@@ -101,7 +105,8 @@ class StoreReplication(ReplicationActor):
         self._clocks = clocks
         self._tell_time_at = self._time_old_at = 0.0
         self._spare_after_timeouts = spare_after_timeouts
-        self._applied_to: set[str] = set()  # nodes of the cluster that has displaced this one
+        # The nodes that this node has asked to admit it, after it found that their cluster is the real one.
+        self._applied_to: set[str] = set()
 
     def addresses(self) -> dict[str, str]:
         """The other members and their addresses in the configuration."""
@@ -128,7 +133,7 @@ class StoreReplication(ReplicationActor):
         super()._propose(message)
 
     def receive_refused(self, batch: list[tuple[Address, object]]) -> None:
-        """Refuses a blank node that has a member's name and another data directory."""
+        """Tells an empty node that it is refused, if it has a member's name but another storage id."""
         for sender, message in batch:
             if message == QUESTION and not self.meetings.lets_in(sender):
                 known = f"{self.storage_of(sender.node):016x}"
@@ -136,7 +141,11 @@ class StoreReplication(ReplicationActor):
         super().receive_refused(batch)
 
     def receive_foreign(self, batch: list[tuple[Sender, object]]) -> None:
-        """A displaced node answers the other cluster, which needs its storage id for `member replace`."""
+        """Handles frames of another cluster.
+
+        If this node has wrongly bootstrapped a second cluster (it is displaced), it answers, because the real
+        cluster needs its storage id for `member replace`.
+        """
         super().receive_foreign(batch)
         for sender, message in batch:
             may_ask = sender.node != self.node and len(self._applied_to - {sender.node}) < MAX_MEMBERS
@@ -149,10 +158,10 @@ class StoreReplication(ReplicationActor):
 
     def causes(self, members: Configuration) -> Iterator[AlarmCause]:
         if self._core.founding.is_displaced:
-            return  # its own alarm says it all, and the others are not at fault
+            return  # this node is the one at fault, and has its own alarm for that
         for node, cluster in self.meetings.strangers().items():
             with suppress(MalformedFrame):
-                check_name(node)  # it becomes a part of messages
+                check_name(node)  # the name comes from a stranger, and goes into alarm texts
                 yield AlarmCause("other_cluster", node, f"{node} has data of another cluster, {cluster}")
 
     def _change_members(self, message: ChangeConfiguration) -> None:
@@ -171,10 +180,13 @@ class StoreReplication(ReplicationActor):
                 log_asked_rebuild(before, self._core.configuration, name)
 
     def _admit_newcomers(self) -> None:
-        """Here that is for an operator or the autopilot to decide."""
+        """Does nothing: in the service, only an operator or the autopilot admits nodes."""
 
     def _name_applicant(self, message: ChangeConfiguration, name: str) -> None:
-        """A node with seeds sends no frames as a member before it has its place. It offers a storage id."""
+        """Adds the new node's address and storage id to a request to renew the member `name`.
+
+        A node with seeds sends no Raft frames before it is admitted, so the id is taken from its hello.
+        """
         heard, now, peer = self._fresh_news(), self._core.configuration, self._core.progress.get(name)
         hello = heard and applicant_for(now, heard.hellos[0].cluster_id, heard.hellos, name)
         if hello and peer and (not peer.is_live or hello.storage_id == storage_in(now, name)):
@@ -194,7 +206,9 @@ class StoreReplication(ReplicationActor):
         for hello in heard.hellos:
             if hello.cluster_id == heard.hellos[0].cluster_id:
                 self._core.note_named(hello.configuration)
-            elif hello.leads:  # its frames may still go to an address that this node had before
+            # Another cluster's leader. Use its hello, since its Raft frames may still go to this node's
+            # former address.
+            elif hello.leads:
                 self._core.founding.meet_leader(hello.name, storage_in(hello.configuration, self.node))
 
     def _fresh_news(self) -> Heard | None:
@@ -202,7 +216,7 @@ class StoreReplication(ReplicationActor):
         return heard if self.now() - at <= HEARD_SECONDS else None
 
     def progress(self, applied: Point | None) -> Progress:
-        """A node without a leader does not know how far the cluster is."""
+        """Returns how far this node and its archivers are. `applied` is left out while no leader is known."""
         holds = self._snapshot_manager.exports.entries.holds(self.now())
         saved_indexes = tuple(index for index, keeps_up in holds if keeps_up)
         return Progress(applied if self._core.leader_id else None, self._core.commit_index, saved_indexes)
@@ -241,6 +255,7 @@ class StoreReplication(ReplicationActor):
         for sender, message in batch:
             if type(message) is StorageRefused:
                 self.meetings.note_refusal(sender.node, message.known_storage_id)
-                # A node that is alone has asked only a leader of release 0.5, which sends no labels.
+                # Treat the refusal as meeting a leader. A node that is alone has asked only a leader of
+                # release 0.5, whose frames carry no bootstrap label.
                 self._core.founding.meet_leader(sender.node, split_storage(f"#{message.known_storage_id}")[1])
         super().receive(batch)

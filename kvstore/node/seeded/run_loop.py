@@ -1,7 +1,7 @@
 """The run loop of a node with seeds: it waits for a cluster, serves it, and after damage waits again.
 
-Each phase is a system of actors. The process and the simulator both go round the same way: `open`, run a
-system that waits or serves, and `end`.
+Each phase is a system of actors. The process and the simulator repeat the same cycle: call `open`, run a
+system that waits or serves, and call `end`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ log = logging.getLogger("assent.seeds")
 
 
 class _Deaf(Actor):
-    """Members write to the actors of a node that has lost its data. That is no fault to be logged."""
+    """Discards the messages that members still send to a node without data, so that none is logged as a
+    fault.
+    """
 
     def __init__(self, name: str) -> None:
         super().__init__()
@@ -39,7 +41,7 @@ class _Deaf(Actor):
 
 
 class RunLoop:
-    """One per process."""
+    """The state that a node with seeds keeps from one phase to the next. One per process."""
 
     def __init__(self, settings: NodeSettings, files: Files, world: Surroundings) -> None:
         self.stop: Callable[[], None] = lambda: None  # ends the present phase
@@ -48,21 +50,26 @@ class RunLoop:
         self._home = SeededDirectory(settings.data_dir, settings.name, files, world.rng)
         self._is_first = True  # no phase has begun yet
         self._damaged: tuple[int, int] | None = None
-        self._served = 0  # the cluster whose data the path has led to, until it was displaced
-        self._successor = ""  # the cluster that has replaced the one of the present data
-        self._is_marked = False  # the data says so itself, and not only the archive
-        self._ask_replaced: Callable[[], Iterable[str]] = tuple  # asks the store of the present phase
-        self._successors: dict[str, str] = {}  # the clusters that this process has served, by predecessor
-        self._leaves_for: list[Join | None] = []  # has an item once the node that serves is to begin again
-        self._rejoins: int | None = None  # the cluster that has given a displaced node its place
+        self._served = 0  # the id of the cluster whose data this process has opened; 0 if none
+        self._successor = ""  # the cluster that has replaced the one in the data directory, if any
+        self._is_marked = False  # the data directory records that successor, not only the archive
+        # Asks the current store which clusters it has replaced.
+        self._ask_replaced: Callable[[], Iterable[str]] = tuple
+        self._successors: dict[str, str] = {}  # for each replaced cluster, the successor served here
+        # Gets one item when the serving node must drop its data: the cluster to join, or None to wait.
+        self._leaves_for: list[Join | None] = []
+        self._rejoins: int | None = None  # the real cluster, once it has admitted this displaced node
 
     @property
     def files(self) -> Files:
-        """They stay in the directory of the present phase. A restore has to write through a hold of them."""
+        """The file operations, bound to the current phase's directory even if its path is remounted.
+
+        A restore must take its own hold of them, and write through that.
+        """
         return self._home.files
 
     def open(self) -> DataDirectory | None:
-        """Returns None if the node has to wait. Errors of the disk side go to `end`."""
+        """Opens the data directory, or returns None if the node has to wait. Pass storage errors to `end`."""
         self._successor, is_first, self._is_first = "", self._is_first, False
         if self._home.is_displaced():
             self._read_anew(DirectoryChanged(self._home.path))
@@ -95,7 +102,11 @@ class RunLoop:
         return directory
 
     def _marked_successor(self, directory: DataDirectory) -> str:
-        """Marks the data first, if this process has served its successor. The next process would not know."""
+        """Returns the cluster that the directory records as its successor, or "".
+
+        If this process has served such a successor, that is recorded first, since the next process would not
+        know.
+        """
         successor = self._successors.get(directory.identity.cluster_id)
         if successor and not marked_successor(directory):
             mark_successor(directory, successor)
@@ -125,7 +136,7 @@ class RunLoop:
             else SeededWaiting(settings, self._home, self._world, self._damaged, about, self._served)
         )
         actor.stop = self.stop = system.stop
-        self._damaged = None  # this phase ends with new data, or else the next one finds the damage again
+        self._damaged = None  # if this phase brings no new data, the next one finds the damage again
         for each in (actor, _Deaf("replication"), _Deaf("applier")):
             system.add(each)
         system.open_peer_port(settings.peer)
@@ -153,7 +164,10 @@ class RunLoop:
         self._ask_replaced = ask
 
     def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:
-        """A node that serves does this each second. Its source may not have answered at the start."""
+        """Resolves the seeds, and stops the node if its cluster has been replaced.
+
+        A serving node calls this each second, because its restore source may not have answered at the start.
+        """
         self._note_replaced()
         if self._successor_of_served(is_starting=False):
             self.stop()
@@ -168,8 +182,10 @@ class RunLoop:
         self.stop()
 
     def end(self, error: StorageError | None = None) -> None:
-        """To be called when a phase has closed its files. Raises `error` again, unless a rebuild repairs
-        it."""
+        """Ends a phase, after it has closed its files.
+
+        Raises `error` again, unless a rebuild can repair it.
+        """
         self._note_replaced()
         self.stop, self._ask_replaced = lambda: None, tuple
         leaves_for, self._leaves_for = self._leaves_for, []
