@@ -17,7 +17,7 @@ _PLACE_OF_CHUNK = struct.Struct("<QQQQ")
 
 @dataclass(slots=True)
 class RequestPreVote:
-    """Asks whether the receiver would vote for the sender in `term`. The answer changes nothing there."""
+    """Asks whether the receiver would vote for the sender in `term`. The receiver changes no state."""
 
     term: Term  # the sender's term + 1
     last_index: Index
@@ -35,7 +35,7 @@ class RequestVote:
     term: Term
     last_index: Index
     last_term: Term
-    transfer: bool = False  # the leader asked for this campaign, so that it passes the vote gate (4.2.3)
+    transfer: bool = False  # the leader asked for this campaign, so voters must not ignore it (4.2.3)
 
 
 @dataclass(slots=True)
@@ -46,8 +46,10 @@ class VoteResponse:
 
 @dataclass(slots=True)
 class AppendEntries:
-    """Entries that follow (prev_index, prev_term). If empty, it asks for an answer or carries the commit
-    index."""
+    """Entries that follow (prev_index, prev_term).
+
+    Without entries, the message probes the follower's log or carries the commit index.
+    """
 
     term: Term
     prev_index: Index
@@ -64,17 +66,17 @@ class AppendResponse:
 
 @dataclass(slots=True)
 class AppendRejected:
-    """The sender's log has no (prev_index, prev_term), and says where to go on (Raft §5.3)."""
+    """The sender's log has no entry (prev_index, prev_term). Says where to retry (Raft §5.3)."""
 
     term: Term
-    prev_index: Index  # of the append that was rejected: the leader recognizes a late answer by it
+    prev_index: Index  # from the rejected append, so that the leader recognizes a stale answer
     conflict_index: Index  # first index of conflict_term at the sender; without that term, last index + 1
     conflict_term: Term  # term of the sender's entry at prev_index; 0 if there is none
 
 
 @dataclass(slots=True)
 class BeyondLog:
-    """A leader's answer to an AppendResponse for more than its log has. Some disk has lost entries."""
+    """A leader's answer to an acknowledgement beyond the end of its log. Some disk has lost entries."""
 
     term: Term
     match_index: Index
@@ -84,14 +86,14 @@ class BeyondLog:
 class Heartbeat:
     term: Term
     commit_index: Index  # never beyond what the receiver has acknowledged to this leader in this term
-    round: int  # the leader's last read round: the answer confirms all reads that were asked before it
+    round: int  # the leader's last read round; an answer confirms the reads that arrived before it
 
 
 @dataclass(slots=True)
 class HeartbeatResponse:
     term: Term
     round: int
-    priority: int = 1  # the sender's, in elections; with 0 it never leads
+    priority: int = 1  # the sender's election priority; with 0 it never leads
     is_late: bool = False  # the sender has many entries left to apply, and should not lead yet
 
 
@@ -118,7 +120,10 @@ class ReadIndexRefused:
 
 @dataclass(slots=True)
 class FollowerAttended:
-    """A follower tells the leader whether somebody watches or reads there. If so, it gets commits sooner."""
+    """A follower tells the leader whether it has clients that read or watch.
+
+    If so, it gets commits sooner.
+    """
 
     term: Term
     is_attended: bool
@@ -143,8 +148,8 @@ class InstallSnapshot:
     """A chunk of the leader's snapshot, for a peer that needs entries that are compacted away (Raft §7)."""
 
     term: Term
-    index: Index  # of the last entry that the snapshot stands for
-    snapshot_term: Term  # of that entry
+    index: Index  # the last entry that the snapshot covers
+    snapshot_term: Term  # the term of that entry
     configuration: bytes  # in force at that entry; empty in all chunks but the first
     offset: int  # where the data of this chunk begins
     size_bytes: int  # of the whole snapshot
@@ -159,7 +164,10 @@ class InstallSnapshot:
         return filled
 
     def is_question(self) -> bool:
-        """Does it only ask how much the peer has? The only chunk of an empty snapshot is empty, too."""
+        """Whether this only asks how much the peer has.
+
+        An empty snapshot's only chunk is no such question.
+        """
         return not self.data and self.size_bytes > 0
 
     def checksum_of_chunk(self) -> int:
@@ -177,8 +185,8 @@ class InstallSnapshotResponse:
     """How much of the snapshot the sender has. Once it is whole and durable, an AppendResponse says so."""
 
     term: Term
-    index: Index  # of the snapshot
-    offset: int  # the next one that the sender wants
+    index: Index  # identifies the snapshot by its last entry
+    offset: int  # the offset of the next byte that the sender needs
     sent_offset: int  # the end of the chunk that is answered
 
 

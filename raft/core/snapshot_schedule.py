@@ -1,7 +1,7 @@
 """Snapshots in a core: the newest one, when the next one is due, and how far the log may be compacted.
 
-May know the core. Reads and writes no snapshot: the owner of the core takes, stores, sends and restores them,
-and then reports back.
+May know the core. This file does no I/O: the owner of the core takes, stores, sends and restores them, and
+then reports back.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ if TYPE_CHECKING:
     from raft.core.core import Core
 
 
-# A restart reads the newest snapshot and applies the log after it. An entry takes several times as long as a
-# key of a snapshot. So the next snapshot is due long before the log is as large as the last snapshot.
+# A restart reads the newest snapshot and applies the log after it. Applying an entry takes several times as
+# long as restoring a key. So the next snapshot is due long before the log is as large as the last snapshot.
 SNAPSHOT_BYTES_PER_LOG_BYTE = 4
 SNAPSHOT_BYTES_PER_LOG_BYTE_AT_LOW_LOAD = 8  # under low write load, when a snapshot delays no client
-# Large entries take hardly longer than a snapshot of their size. So under load the log must also be as large
-# as the snapshot, if each entry counts for this much more than it has.
+# Large entries replay almost as fast as a snapshot of their size restores. So under load the log must also be
+# as large as the snapshot, with this many extra bytes counted for each entry.
 ENTRY_COST_BYTES = 1024
-TAIL_SHARE = 4  # trailing_entries may take up to this part of max_log_bytes: one entry may be large
-FREE_BYTES_PER_SNAPSHOT_BYTE = 3  # on the disk, for a log that is larger than max_log_bytes
+TAIL_SHARE = 4  # trailing entries may use 1/TAIL_SHARE of max_log_bytes, since entries may be large
+FREE_BYTES_PER_SNAPSHOT_BYTE = 3  # the free disk space needed to let the log exceed max_log_bytes
 
 
 class Snapshots:
-    """Owned by one core."""
+    """The snapshot state of one core, which owns it."""
 
     __slots__ = (
         "_begun",
@@ -62,12 +62,12 @@ class Snapshots:
     def __init__(self, core: Core, newest: SnapshotMeta | None, replay_end: Index) -> None:
         self._core = core
         self.newest = newest  # the newest snapshot that is durable here
-        self.index: Index = 0 if newest is None else newest.index  # the last entry that it stands for
-        self.replay_end = replay_end  # the entries up to here were committed before this core began
+        self.index: Index = 0 if newest is None else newest.index  # the last entry that this snapshot covers
+        self.replay_end = replay_end  # the commit index at the start; entries up to here are a replay
         # Older snapshots whose next entries are in the log, oldest first: (index, bytes of log up to the next
         # snapshot).
         self._older: deque[tuple[Index, int]] = deque()
-        self.log_bytes = 0  # size of the entries that were handed out since the newest snapshot
+        self.log_bytes = 0  # the size of the entries handed to the applier since the newest snapshot
         # The index of a snapshot, and where its trailing entries begin; see _tail_index().
         self._tail: tuple[Index, Index] = (0, 0)
         # The snapshot that is being taken: its index, and log_bytes when it was begun.
@@ -75,18 +75,18 @@ class Snapshots:
         self.receiver = SnapshotReceiver(core)
         self.is_restoring = False  # the state machine does not hold the installed snapshot yet
         self.is_applier_behind = False  # the state machine has enough to apply for now
-        self.holds_back = False  # either of the above is true: committed entries are not handed out
+        self.holds_back = False  # committed entries are withheld, because of either flag above
         # The disk is nearly full: no entries are kept only because a peer might need them later.
         self.is_short_of_room = False
-        self.purge_index: Index = 0  # an operator wants no trailing entries up to here
-        self.damaged_index: Index = 0  # entries up to here cannot be read, so no peer is to wait for them
-        self.free_bytes = 0  # on the disk
-        self.state_bytes = 0  # as the last StateSize has it
+        self.purge_index: Index = 0  # an operator wants the log up to here removed, without trailing entries
+        self.damaged_index: Index = 0  # entries up to here are unreadable, so none are kept for peers
+        self.free_bytes = 0  # the free space on the disk
+        self.state_bytes = 0  # the state's size, from the applier's last StateSize
         # Work for the next Ready.
         self._received: list[ReceivedChunk] = []
         self._installed: SnapshotMeta | None = None
         self._chunks: list[tuple[NodeId, InstallSnapshot]] = []
-        self.has_work = False  # is there any such work?
+        self.has_work = False  # whether any of these three has something
 
     @property
     def awaits_installation(self) -> bool:
@@ -96,8 +96,10 @@ class Snapshots:
     def durable_commit_index(self, saved_index: Index) -> Index:
         """The commit index for the hard state; `saved_index` is the one on disk now.
 
-        It must not pass what is durable. The hard state goes to the disk before the entries or the snapshot
-        of the same turn. If the power fails in between, the old entries are still there."""
+        The index must not exceed what is durable. The hard state is written before the entries or the
+        snapshot of the same turn. After a power failure in between, a higher index would mark the old entries
+        as committed.
+        """
         if self._installed is not None:
             return saved_index
         return min(self._core.commit_index, self._core.log.stable_index)
@@ -128,12 +130,15 @@ class Snapshots:
         return not (self.receiver.is_under_way or self.is_restoring)
 
     def is_due(self, *, is_load_low: bool = False) -> bool:
-        """True once the log has a share of the newest snapshot's size (dissertation 5.1.2).
+        """Whether a snapshot is due: the log has reached a fraction of the last one's size (dissertation
+        5.1.2).
 
         So the work for snapshots stays in proportion to the work for the log, however large the state is. And
         a restart takes a time in proportion to the size of the state.
 
-        None is due while a restarted node applies its log again: it would delay the node, and be outdated."""
+        No snapshot is due while a restarted node replays its log: it would delay the node, and soon be
+        outdated.
+        """
         if self._core.delivered_index < self.replay_end:
             return False
         config = self._core.config
@@ -156,7 +161,11 @@ class Snapshots:
         return 0 if self.newest is None else self.newest.size_bytes
 
     def _most_log_bytes(self) -> int:
-        """Where the log may grow, a snapshot is due when it frees as much as it writes."""
+        """The log size at which a snapshot is due in any case.
+
+        If the disk lets the log grow with the state, that is when a snapshot frees as much space as it
+        writes.
+        """
         config, size_bytes = self._core.config, self._newest_bytes()
         if not self._has_room_for(size_bytes):
             return config.max_log_bytes
@@ -164,7 +173,10 @@ class Snapshots:
         return grown_bytes + max(config.max_log_bytes, size_bytes + grown_bytes)
 
     def _grown_bytes(self) -> int:
-        """By how much the state has outgrown the newest snapshot. A snapshot would only copy that log."""
+        """How much the state has grown since the newest snapshot.
+
+        A new snapshot would only copy that part of the log, and would not free its space.
+        """
         has_room = self._has_room_for(self.state_bytes)
         return max(0, self.state_bytes - self._newest_bytes()) if has_room else 0
 
@@ -173,7 +185,7 @@ class Snapshots:
         return may_grow and self.free_bytes >= FREE_BYTES_PER_SNAPSHOT_BYTE * size_bytes
 
     def note_begun(self) -> None:
-        """A snapshot is being taken of all entries that were handed out until now."""
+        """Note that a snapshot has begun, which covers all entries handed to the applier so far."""
         self._begun = (self._core.delivered_index, self.log_bytes)
 
     def bytes_since_begun(self) -> int:
@@ -196,8 +208,7 @@ class Snapshots:
     # -- snapshots of a leader -------------------------------------------------------------------------
 
     def install(self, meta: SnapshotMeta, configuration: Configuration) -> None:
-        """Replace the log and the state machine's state by a leader's snapshot (Raft figure 13, rules 7 and
-        8)."""
+        """Replace the log and the state by a leader's snapshot (Raft figure 13, rules 7 and 8)."""
         core = self._core
         core.restore(meta, configuration)
         self.newest = self._installed = meta
@@ -228,9 +239,11 @@ class Snapshots:
         with the help of a snapshot, up to max_log_bytes stay. Otherwise it might need another snapshot at
         once.
 
-        As much stays for `readers`, each of which needs the log behind an index. One that keeps up may get
-        its next entries from another node, and will soon need those that are left here. For any other,
-        nothing stays if it needs more than that, or would delay a purge."""
+        `readers`, such as archivers, are pairs: the index after which one needs the log, and whether it keeps
+        up. The same amount stays for them. A reader that keeps up always holds the log, because it may get
+        its next entries from another node and then need those that are left here. Any other reader holds
+        nothing if it needs more than that amount, or would delay a purge.
+        """
         wanted = self.index if self.is_short_of_room else self._tail_index()
         wanted = max(wanted, min(self.purge_index, self.index))
         previous = self._older[-1][0] if self._older else 0
@@ -248,7 +261,7 @@ class Snapshots:
         return max(wanted, min(self.damaged_index, self.index), self._core.log.snapshot_index)
 
     def _tail_index(self) -> Index:
-        """The index before the trailing entries, which stay though the newest snapshot stands for them."""
+        """The index before the trailing entries, which stay although the newest snapshot covers them."""
         if self._tail[0] != self.index:
             config = self._core.config
             most_bytes = config.max_log_bytes // TAIL_SHARE
@@ -269,7 +282,7 @@ class Snapshots:
         return oldest
 
     def note_compacted(self) -> None:
-        """Forget snapshots that lie before the log, but for the one whose entries the log begins with."""
+        """Forget the older snapshots from before the log, except the last one before its first entry."""
         older, first = self._older, self._core.log.snapshot_index
         while older and (older[1][0] if len(older) > 1 else self.index) <= first:
             older.popleft()

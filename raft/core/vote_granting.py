@@ -17,18 +17,18 @@ if TYPE_CHECKING:
 
 
 def on_request_pre_vote(core: Core, sender: NodeId, message: RequestPreVote, label: Label | None) -> None:
-    """Would this node vote for the sender (dissertation 9.6)? Promises nothing."""
+    """Answer whether this node would vote for the sender (dissertation 9.6). The answer promises nothing."""
     if is_known_removed(core, sender) or not may_vote(core, message, label):
         return
     is_free = message.term > core.term or (
         message.term == core.term and core.leader_id is None and core.voted_for in (None, sender)
     )
     granted = is_free and core.is_gate_open and core.log.is_up_to_date(message.last_index, message.last_term)
-    # A grant names the term of the question. A refusal names the term here, so that a sender that is behind
-    # catches up.
+    # A grant carries the term of the request. A refusal carries this node's term, so that a sender that is
+    # behind catches up.
     core.send(sender, PreVoteResponse(message.term if granted else core.term, granted))
     if granted:
-        core.dispatch(sender, message)  # a pre-candidate may make way for the sender
+        core.dispatch(sender, message)  # if this node is a pre-candidate too, it may yield to the sender
 
 
 def on_pre_vote_response(core: Core, sender: NodeId, message: PreVoteResponse, label: Label | None) -> None:
@@ -43,10 +43,12 @@ def on_request_vote(core: Core, sender: NodeId, message: RequestVote, label: Lab
         return
     if message.term > core.term:
         if not core.is_gate_open and not message.transfer:
-            return  # its term is not taken over either, or the leader would have to step down (4.2.3)
+            # Ignore the request, including its term, which would make the live leader step down (dissertation
+            # 4.2.3).
+            return
         core.become_follower(message.term, None)
-    # One vote in a term, for the first that asks, and the same answer if it asks again (Raft §5.2). Its log
-    # must be up to date (§5.4.1).
+    # Grant one vote in a term, to the first candidate that asks, and repeat it if that candidate asks again
+    # (Raft §5.2). The candidate's log must be up to date (§5.4.1).
     granted = (
         message.term == core.term
         and (core.voted_for == sender or (core.voted_for is None and core.leader_id is None))
@@ -65,14 +67,16 @@ def on_vote_response(core: Core, sender: NodeId, message: VoteResponse, label: L
 
 
 def may_vote(core: Core, request: RequestPreVote | RequestVote, label: Label | None) -> bool:
-    """Has this directory a vote in the sender's election? storages.py has the rule."""
+    """Whether this node's data directory may vote in the sender's election. storages.py has the rule."""
     storages = core.storages
     if storages.is_named_by(label):
-        return True  # the log here may not have reached the entry with its id
+        return True  # the candidate names this storage id, which the local log may not have yet
     if core.founding.is_open and storages.records and storages.own_id:
         is_named = storages.is_named_voter or storages.is_named_in(core.configuration)
         if not is_named and request.last_index > core.last_index:
-            return False  # a founder votes by name only in a founding
+            # Without a recorded storage id, an initial member votes only during the bootstrap, and not for a
+            # candidate that has a longer log.
+            return False
     return core.is_same_member(core.configuration)
 
 
