@@ -13,16 +13,20 @@ from typing import Final
 from raft.core import Core
 from raft.core.entries import Index
 
-# The pause between two attempts to free space doubles each time: an attempt writes the whole state, and may
-# free nothing, or find no room for itself. The pauses become longer still while less is free than the newest
-# snapshot takes. Then a new one has room only if the state has become smaller, which not every machine tells.
+# The pause between two attempts to free space doubles each time, because an attempt writes the whole state,
+# and may free nothing or find no room. The pauses grow longer still while the free space is less than the
+# newest snapshot's size. A new snapshot then fits only if the state has shrunk, which not every state machine
+# reports.
 FIRST_PAUSE_SECONDS: Final = 2.0
 LONGEST_PAUSE_SECONDS: Final = 64.0
 LONGEST_DOUBTFUL_PAUSE_SECONDS: Final = 512.0
 
 
 class LowSpacePolicy:
-    """Owned by one snapshot manager, and asked at each check of the space."""
+    """Decides when to take a snapshot to free disk space.
+
+    Owned by one snapshot manager, which asks it at each check of the space.
+    """
 
     __slots__ = (
         "_core",
@@ -38,23 +42,24 @@ class LowSpacePolicy:
     def __init__(self, core: Core) -> None:
         self._core = core
         self.is_wanted = False  # space is low
-        self.least_bytes = 0  # of the next snapshot; 0 if the state machine does not tell
-        self._free_bytes = 0  # at the last check
-        self._pause_seconds = FIRST_PAUSE_SECONDS  # after the next attempt
+        self.least_bytes = 0  # the next snapshot's minimum size; 0 if the state machine does not say
+        self._free_bytes = 0  # the free space at the last check
+        self._pause_seconds = FIRST_PAUSE_SECONDS  # the pause that will follow the next attempt
         self._not_before = 0.0  # no attempt is made earlier
         # The last attempt that found no room: the index of its state, and how much was free.
         self._given_up_at: Index = 0
         self._too_little_bytes = 0
 
     def note(self, *, is_low: bool, free_bytes: int, now: float, is_taking: bool) -> bool:
-        """Take in the last check. Returns whether space has just become low.
+        """Record the result of a space check. Returns whether space has just become low.
 
         While a snapshot is taken, the pause begins anew, so that it counts from the end of the snapshot.
         """
         is_new = is_low and not self.is_wanted
         self.is_wanted = is_low
         if not is_taking:
-            self._free_bytes = free_bytes  # a draft takes some of it, but only for a while
+            # Not during a snapshot, whose unfinished file uses space only briefly.
+            self._free_bytes = free_bytes
         if not is_low:
             self._pause_seconds, self._not_before = FIRST_PAUSE_SECONDS, 0.0
             self._given_up_at = 0
@@ -63,8 +68,10 @@ class LowSpacePolicy:
         return is_new
 
     def is_due(self, spent_segments: int, now: float) -> bool:
-        """Whether to take a snapshot now. It must have something new, and free the space of spent segments or
-        of an older snapshot."""
+        """Whether to take a snapshot now.
+
+        The snapshot must cover new entries, and must free spent log segments or an older snapshot.
+        """
         snapshots = self._core.snapshots
         frees_room = spent_segments > 0 or snapshots.newest is not None
         is_new = self._core.delivered_index > snapshots.index
@@ -107,10 +114,10 @@ class LowLoadPolicy:
     __slots__ = ("_asked_at", "_index", "_log_bytes", "_since")
 
     def __init__(self) -> None:
-        self._index: Index = 0  # end of the log at the last call
-        self._log_bytes = 0  # its size then
+        self._index: Index = 0  # the log's last index at the previous call
+        self._log_bytes = 0  # the log's size at the previous call
         self._asked_at = 0.0  # time of the last call
-        self._since = 0.0  # the load is low since then
+        self._since = 0.0  # the load has been low since this time
 
     def lasts(self, index: Index, log_bytes: int, now: float) -> bool:
         """Whether the load has been low for LOW_LOAD_SECONDS. The log now ends at `index`."""
