@@ -254,7 +254,7 @@ class System:
         """The client ports and publishers that are open."""
         return list(self._by_port)
 
-    # Running it.
+    # Running the loop.
 
     def run(self) -> None:
         """Run turns until `stop`, and then stop the actors and close.
