@@ -243,7 +243,7 @@ class Replay:
                 try:
                     decode_log_file(log_file, self._storage.read(log_file.name))
                 except FileMissing:
-                    pass  # it has been merged into another one, or deleted
+                    pass  # the file was merged into another one, or deleted
                 except DamagedArchive as error:
                     self.damages[log_file.name] = str(error)
 
@@ -373,7 +373,7 @@ class Replay:
             except DamagedArchive as error:
                 self.damages[name] = str(error)
             except FileMissing:
-                gone.add(name)  # it has been merged into another one, or deleted
+                gone.add(name)  # the file was merged into another one, or deleted
             left_out, sizes = gone | self.damages.keys(), self._storage.sizes()
             self._usable = Catalog({name: size for name, size in sizes.items() if name not in left_out})
 
