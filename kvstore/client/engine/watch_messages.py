@@ -17,7 +17,10 @@ from kvstore.protocol_codes import USERS_TOPIC
 
 
 class Messages:
-    """Owned by the watches of one client, which it calls back. It counts and drops a malformed message."""
+    """Decodes published messages, and calls the client's watches back.
+
+    Malformed ones are counted and dropped.
+    """
 
     def __init__(
         self,
@@ -29,8 +32,11 @@ class Messages:
         on_cluster: Callable[[Stream, ClusterEvent, float], None],
         on_users: Callable[[int, int], None],
     ) -> None:
-        """`on_stream` gets a batch for each revision of a message, and none for a heartbeat. After the
-        heartbeats of a pulse, `on_pulse` gets how many current and former streams it named."""
+        """Takes the callbacks.
+
+        `on_stream` gets one batch for each revision in a message, and none for a heartbeat. After the
+        heartbeats of a pulse, `on_pulse` gets how many current and former streams the pulse named.
+        """
         self._counters = counters
         self._on_stream = on_stream
         self._on_pulse = on_pulse
@@ -39,7 +45,7 @@ class Messages:
         self._on_users = on_users
 
     def take(self, subscriber: Subscriber | None, parts: list[bytes], now: float) -> None:
-        """Takes a message. Its subscriber is None if it was closed meanwhile."""
+        """Handles one message. `subscriber` is None if it was closed meanwhile."""
         topic = parts[0]
         if topic == USERS_TOPIC:
             self._take_users_note(parts)
@@ -74,7 +80,10 @@ class Messages:
         self._on_stream(stream, header, batches, now)
 
     def _take_pulse(self, subscriber: Subscriber, parts: list[bytes], now: float) -> None:
-        """Passes each position on as a heartbeat. Nothing is concluded about a stream that is left out."""
+        """Passes on each position in a pulse as a heartbeat.
+
+        A stream that the pulse omits is not affected.
+        """
         try:
             _, header_part, positions_part = parts
             revision, positions = watch_frames.decode_pulse(header_part, positions_part)
@@ -114,8 +123,10 @@ class Messages:
 
 
 def _decode(topic: bytes, header_part: bytes, events_part: bytes) -> tuple[StreamHeader, list[WatchBatch]]:
-    """Decodes a message of a stream into a batch for each revision; a heartbeat has none. Raises
-    MalformedFrame."""
+    """Decodes a stream's message into one batch for each revision, or none for a heartbeat.
+
+    Raises MalformedFrame.
+    """
     if watch_frames.is_full_topic(topic):
         header, full_events = watch_frames.decode_full_message(header_part, events_part)
         watch_frames.check_revisions(header, full_events)

@@ -22,15 +22,15 @@ from kvstore.protocol.watch import StreamHeader
 
 
 class Queues:
-    """Owned by the watches of one client."""
+    """Fills the queues of one client's watches, and tracks which of them have a batch."""
 
     def __init__(self, counters: Counter[str], on_fed: Callable[[], None]) -> None:
         self._counters = counters
         self._on_fed = on_fed
-        self._fed: dict[Watch, None] = {}  # an ordered set; has each watch with a batch, unless it has ended
+        self._fed: dict[Watch, None] = {}  # an ordered set that includes every live watch with a batch
 
     def nonempty(self) -> list[Watch]:
-        """Returns the watches that have a batch and have not ended. Idle watches cost it nothing."""
+        """Returns the watches that have a batch and have not ended, without visiting the idle ones."""
         self._fed = {watch: None for watch in self._fed if watch.queue}
         return list(self._fed)
 
@@ -75,20 +75,23 @@ class Queues:
         for batch in batches:
             if batch.revision >= first_revision:
                 self._put_wanted(watch, batch)
-        watch.next_revision = revision + 1  # only now, or an interrupt could make it skip a batch
+        watch.next_revision = revision + 1  # set last, or an interrupt could make the watch skip a batch
         if watch.wants_progress and len(watch.queue) == queued:  # a heartbeat, or only unwanted events
             self._put_progress(watch)
 
     def keep(self, watch: Watch, header: StreamHeader, batches: list[WatchBatch]) -> None:
-        """Keeps a message that came before the history. If there is no room, the gap leads back to the
-        history."""
+        """Buffers a stream's message that arrives while the history is being read.
+
+        If the buffer is full, the message is dropped. The resulting gap makes the watch read the history
+        again.
+        """
         size_bytes = sum(map(size_bytes_of, batches))
         if len(watch.buffer) < MAX_BATCHES and watch.buffered_bytes + size_bytes <= MAX_WATCH_BYTES:
             watch.buffer.append((header, batches))
             watch.buffered_bytes += size_bytes
 
     def fill(self, watch: Watch) -> None:
-        """The consumer is too far behind: drops the stream until it has taken most of the queue."""
+        """Marks a watch as full: its stream is ignored until the consumer has taken most of the queue."""
         self._counters["watch_overflows"] += 1
         watch.phase = Phase.FULL
         watch.buffer.clear()
@@ -100,7 +103,7 @@ class Queues:
             self.put(watch, wanted)
 
     def _put_progress(self, watch: Watch) -> None:
-        """Queues a batch without events, behind all events up to its revision."""
+        """Queues a batch without events, after all events up to its revision."""
         watch.is_progress_asked = False
         # A watch may begin with a future revision. Its progress is never above the revision of the store.
         self.put(watch, WatchBatch(min(watch.next_revision - 1, watch.store_revision), []))

@@ -95,7 +95,7 @@ class SavedSnapshot(NamedTuple):
     term: int
     revision: int
     keys: int
-    size_bytes: int  # of the content
+    size_bytes: int  # the size of the content, without the file's framing
     checksum: int  # CRC-32 of the content
     file_bytes: int
 
