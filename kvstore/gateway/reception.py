@@ -47,7 +47,7 @@ ALWAYS_ANSWERED = (protocol.STATUS, protocol.METRICS)  # answered even by a node
 
 
 class Reception:
-    """Owned by the gateway, which is the `host`."""
+    """Decodes client frames, and dispatches them. Owned by the gateway, which is the `host`."""
 
     def __init__(
         self,

@@ -28,7 +28,7 @@ LONGEST_HOLD_SECONDS: Final = 30.0  # the longest that a write waits for its use
 
 
 class Intake:
-    """Owned by one gateway, which sends the `batches` at the end of a turn."""
+    """Collects admitted requests into `batches`, which its gateway sends at the end of a turn."""
 
     def __init__(
         self,
