@@ -87,7 +87,7 @@ class Side(Protocol):
         """Grants leases with these ids and TTLs. They must not exist."""
 
     def renew(self, leases: Sequence[int]) -> bool:
-        """Returns False if one of the leases has ended."""
+        """Renews the leases. Returns False if one of them has ended."""
 
     def revoke(self, lease: int) -> None: ...
 
@@ -100,7 +100,7 @@ class Copied:
     """What a mirror has found and done."""
 
     keys: int = 0  # the number of keys in the source
-    put: int = 0  # keys whose value was written, also those that were only created again
+    put: int = 0  # keys that were written, including those recreated only to keep their order
     deleted: int = 0
     leases: int = 0
     ended_leases: int = 0  # leases that ended in the source during the run, before they were copied
