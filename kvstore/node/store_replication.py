@@ -79,7 +79,7 @@ class SnapshotWanted:
 
 
 class StoreReplication(ReplicationActor):
-    """One per node."""
+    """The replication actor with the service's additions: timestamps and repairs. One per node."""
 
     def __init__(
         self,

@@ -28,9 +28,7 @@ log = logging.getLogger("assent.seeds")
 
 
 class _Deaf(Actor):
-    """Discards the messages that members still send to a node without data, so that none is logged as a
-    fault.
-    """
+    """Discards what members still send to a node without data, so that it is not logged as a fault."""
 
     def __init__(self, name: str) -> None:
         super().__init__()
