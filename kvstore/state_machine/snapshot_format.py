@@ -67,7 +67,7 @@ WITHOUT_HISTORY: Final = 6
 WITH_OLD_RULES: Final = 5
 NEVER_RESTORED: Final = 4
 WITHOUT_USERS: Final = 3
-BATCH_BYTES: Final = 64 << 10  # of keys and values in one slice, or one record if that is larger
+BATCH_BYTES: Final = 64 << 10  # the keys and values in one slice, unless a single record is larger
 MAX_IDLE_SLICES: Final = 16  # yield after this many store slices without output, about 1 to 2 ms
 _RECORD_OVERHEAD_BYTES: Final = 32
 _MAX_BUFFER_BYTES: Final = 64 << 20  # the largest item that the reader accepts
@@ -117,7 +117,7 @@ class StateHeader(NamedTuple):
     awaits_raise: int = 0
     id_offset: int = 0
     # Only from version 6 on:
-    rules: int = 0  # the cluster version; 0: it is below 3
+    rules: int = 0  # the cluster version, or 0 if that is below 3
     # Only from version 7 on:
     began_revision: int = 0  # 0: no times and authors are recorded
 
