@@ -48,7 +48,7 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class Store:
-    """Owned by one state machine."""
+    """A multi-version key-value store in memory. Owned by one state machine."""
 
     def __init__(self) -> None:
         self.revision = FIRST_REVISION  # grows by one with each command that changes anything
