@@ -23,11 +23,11 @@ class Reason(StrEnum):
     TRANSFERRING = "transferring"  # leadership is being handed over: try again in a moment
     OVERLOADED = "overloaded"  # a limit was reached: try again later
     SHUTTING_DOWN = "shutting_down"  # this node is about to end: go to another
-    EXPIRED = "expired"  # the deadline passed before it was proposed
+    EXPIRED = "expired"  # the deadline passed before the command was proposed
     FENCED = "fenced"  # this node's state differs from the others': go to another node
     # With these two, the command was proposed. It may have been applied, or may be applied later.
-    CONFLICT_WITH_LEADER = "conflict_with_leader"  # a new leader overwrote it here (Raft figure 8)
-    OUTCOME_UNKNOWN = "outcome_unknown"  # leadership was lost, or the deadline passed, before it was applied
+    CONFLICT_WITH_LEADER = "conflict_with_leader"  # a new leader overwrote the entry (Raft figure 8)
+    OUTCOME_UNKNOWN = "outcome_unknown"  # leadership was lost, or the deadline passed, before the apply
 
 
 @dataclass(slots=True)
