@@ -83,7 +83,10 @@ TIDY_PAUSE_SECONDS = 0.005  # the pause between cleanup steps while the machine 
 
 
 class ApplierActor(Actor):
-    """One per node. Sends the results of a turn as one message to the gateway, and publishes the events."""
+    """Applies committed entries, answers reads, and publishes events. One per node.
+
+    The results of a turn go to the gateway as one message.
+    """
 
     name = "applier"
 
