@@ -152,7 +152,7 @@ class InstallSnapshot:
     snapshot_term: Term  # the term of that entry
     configuration: bytes  # in force at that entry; empty in all chunks but the first
     offset: int  # where the data of this chunk begins
-    size_bytes: int  # of the whole snapshot
+    size_bytes: int  # the size of the whole snapshot
     checksum: int  # CRC-32 of the whole snapshot
     data: bytes  # empty if the chunk only asks how much the peer has
     chunk_checksum: int  # CRC-32 of this message's content and of its place in the snapshot

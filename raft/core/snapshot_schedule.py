@@ -130,8 +130,7 @@ class Snapshots:
         return not (self.receiver.is_under_way or self.is_restoring)
 
     def is_due(self, *, is_load_low: bool = False) -> bool:
-        """Whether a snapshot is due: the log has reached a fraction of the last one's size (dissertation
-        5.1.2).
+        """Whether the log has reached a fraction of the last snapshot's size (dissertation 5.1.2).
 
         So the work for snapshots stays in proportion to the work for the log, however large the state is. And
         a restart takes a time in proportion to the size of the state.
@@ -224,7 +223,7 @@ class Snapshots:
             self.is_restoring, self.holds_back = False, self.is_applier_behind
 
     def note_applier(self, *, is_behind: bool) -> None:
-        """The state machine has more to apply than fits in one turn, or has caught up."""
+        """Note whether the state machine has more to apply than fits in one turn, or has caught up."""
         self.is_applier_behind, self.holds_back = is_behind, is_behind or self.is_restoring
 
     # -- compaction ------------------------------------------------------------------------------------
