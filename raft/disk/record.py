@@ -75,10 +75,10 @@ class RecordType(IntEnum):
 class Header(NamedTuple):
     """The fields in the first 32 bytes of a record."""
 
-    header_crc: int  # of the 28 bytes that follow, seeded by the checksum of the segment's header
+    header_crc: int  # CRC-32 of the next 28 bytes, seeded by the checksum of the segment's header
     payload_bytes: int  # as stored
-    payload_crc: int  # of the stored payload and its padding
-    previous_crc: int  # header_crc of the record before; of the segment's header, for the first one
+    payload_crc: int  # CRC-32 of the stored payload and its padding
+    previous_crc: int  # the previous record's header_crc; the segment header's for the first record
     offset: int  # where in the segment this record begins
     durable: int  # everything before this offset was synced when this record was written; at most `offset`
     sequence: int  # the sequence number of the segment
