@@ -122,8 +122,7 @@ class GuardedReplication(IntroducingReplication):
         return [core.commit_index, *(min(core.commit_index, index) for index in live)]
 
     def _awaits_commits(self) -> bool:
-        """Whether a stop must wait: this log has uncommitted commands, or a live peer lacks committed
-        entries.
+        """Whether a stop must wait for uncommitted commands, or for a live peer to get committed entries.
 
         Returns False after `patience_seconds` without progress.
         """
