@@ -229,7 +229,7 @@ class _Restorer:
         machine.tell_change()
 
     def _drop_unused(self, content: list[Any], spare: frozenset[str]) -> None:
-        """Drops the attributes that this release does not know and that the snapshot lists as `spare`.
+        """Drops the attributes that this release does not know, if they still have their default (`spare`).
 
         Any other attribute stays, because the snapshot may come from an older program, and a command may
         still migrate the attribute.
