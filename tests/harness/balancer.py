@@ -21,7 +21,7 @@ class Balancer:
         self._host = host
         self.targets = list(targets)  # may be replaced at any time
         self.accepted = 0
-        self.delay_seconds = 0.0  # before each part of an answer
+        self.delay_seconds = 0.0  # by which all answers are late; may be changed at any time
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[Any] = set()
         started: Future[int] = Future()
@@ -64,20 +64,39 @@ class Balancer:
             far_reader, far_writer = await asyncio.wait_for(connecting, CONNECT_SECONDS)
             writers.append(far_writer)
             self._writers.update(writers)
-            await asyncio.gather(_pass(reader, far_writer), _pass(far_reader, writer, self))
+            await asyncio.gather(_pass(reader, far_writer), self._pass_late(far_reader, writer))
         for each in writers:
             each.transport.abort()
         self._writers.difference_update(writers)
         self._tasks.discard(asyncio.current_task())
 
+    async def _pass_late(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Passes answers on in their order. Without a delay, none is read before the last one has left."""
+        line: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue()
 
-async def _pass(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, slow: Balancer | None = None
-) -> None:
+        async def deliver() -> None:
+            while (item := await line.get())[1]:
+                await asyncio.sleep(item[0] - self._loop.time())
+                with suppress(OSError):
+                    if not writer.is_closing():
+                        writer.write(item[1])
+                        await writer.drain()
+                line.task_done()
+
+        delivering = asyncio.create_task(deliver())
+        with suppress(OSError):
+            while not writer.is_closing() and (taken := await reader.read(1 << 16)):
+                line.put_nowait((self._loop.time() + self.delay_seconds, taken))
+                if not self.delay_seconds:
+                    await line.join()
+        line.put_nowait((0.0, b""))
+        await delivering
+        writer.close()
+
+
+async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with suppress(OSError):
         while taken := await reader.read(1 << 16):
-            if slow is not None and slow.delay_seconds:
-                await asyncio.sleep(slow.delay_seconds)
             writer.write(taken)
             await writer.drain()
     writer.close()

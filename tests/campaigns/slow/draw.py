@@ -7,13 +7,15 @@ from random import Random
 from typing import Any
 
 # The unit of each kind's size.
-KINDS = {"delay": "s", "sync": "s", "read": "MiB/s", "quota": "cores", "crowd": "cores"}
+KINDS = {"delay": "s", "network": "s", "sync": "s", "read": "MiB/s", "quota": "cores", "crowd": "cores"}
 PROGRAMS = ("blocking", "async", "go", "page")
 PLACES = ("all", "leader", "follower")
 ARRIVALS = ("starts", "reconnects")
 FACTOR = 5  # timeouts and TTLs are this many times the lateness of an answer
 LEAST_PATIENCE_SECONDS = 10.0  # the default TTL of locks and jobs
+CONNECTING_FACTOR = 3  # a program that has to connect during the slowness is this much more patient
 STALL_SECONDS = 2.5
+RECONNECTING_SECONDS = 5.0  # how late answers are while a whole crowd shakes hands with all nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +38,15 @@ class Trial:
 
     def lateness_seconds(self) -> float:
         """Returns how late an answer has to be. A write waits for the sync under way, and for its own."""
-        known = {"delay": self.size, "sync": 2 * self.size}
+        if self.arrival == "reconnects":
+            return RECONNECTING_SECONDS
+        known = {"delay": self.size, "network": self.size, "sync": 2 * self.size}
         return known.get(self.kind, STALL_SECONDS if self.has_stall else 0.0)
+
+    def patience_of(self, program: str) -> float:
+        """The page's code connects anew for each request."""
+        connects = self.kind in ("delay", "network") and program.startswith(("late-", "page"))
+        return self.patience_seconds * (CONNECTING_FACTOR if connects else 1)
 
     def __str__(self) -> str:
         place = f"{self.place} of {self.nodes} nodes" if self.nodes > 1 else "the only node"
@@ -53,11 +62,12 @@ class Trial:
 def draw(seed: int, **forced: Any) -> Trial:
     """Returns the trial of a seed. Forced fields replace the drawn ones, and change no other draw."""
     rng = Random(seed)
-    kind = rng.choice(["delay", "delay", "delay", "sync", "sync", "read", "quota", "crowd", "crowd"])
+    kind = rng.choice(["delay", "delay", "network", "sync", "sync", "read", "quota", "crowd", "crowd"])
     kind = forced.get("kind", kind)
     severity = min(1.0, 1.2 * rng.random())  # one trial in six is at the limit of the promise
     mildest, worst = {
         "delay": (0.5, 5.0),
+        "network": (0.5, 1.5),  # the kernel breaks a connection whose packets are much later
         "sync": (0.2, 2.4),
         "read": (40.0, 15.0),
         "quota": (0.3, 0.1),
@@ -84,6 +94,6 @@ def draw(seed: int, **forced: Any) -> Trial:
         trial = replace(trial, is_encrypted=False)
     patience = trial.patience_seconds or max(LEAST_PATIENCE_SECONDS, FACTOR * trial.lateness_seconds())
     # A lease that nobody can renew must have the time to end, and a crowd needs the time to join.
-    seconds = trial.seconds or (60.0 if kind == "crowd" else max(30.0, 2.5 * patience))
+    seconds = trial.seconds or max(60.0 if kind == "crowd" else 30.0, 2.5 * patience)
     place = trial.place if trial.nodes > 1 else "all"
     return replace(trial, place=place, patience_seconds=round(patience, 2), seconds=round(seconds, 2))

@@ -27,7 +27,7 @@ class Facts:
     round: Round
     began: float
     healed: float
-    patience_seconds: float
+    patience_of: Callable[[str], float]  # the timeout of a program
     holds: dict[str, int] = field(default_factory=dict)  # how many each program is to have at all times
     elections: int = 0
 
@@ -73,7 +73,7 @@ def repeated_jobs(facts: Facts) -> Complaints:
 
 def late_events(facts: Facts) -> Complaints:
     for name, revision, due, at in _events(facts):
-        if at > due + facts.patience_seconds and program_of(name) != CROWD:
+        if at > due + facts.patience_of(program_of(name)) and program_of(name) != CROWD:
             yield program_of(name), f"revision {revision} came {at - due:.1f} s late, {facts.when(at)}"
 
 

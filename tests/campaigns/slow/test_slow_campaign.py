@@ -63,7 +63,7 @@ def kept_promise():
     ]
     holds = [hold("go", "job", b"/job", 90), hold("crowd", "lease", b"/a", 120)]
     found = Round(calls, arrivals={WATCH: [(90, 0), (118, 5), (141.2, 6)]}, holds=holds)
-    return Facts(found, 100, 130, 10, {"go": 1, "crowd": 1}, MAX_ELECTIONS)
+    return Facts(found, 100, 130, lambda _: 10, {"go": 1, "crowd": 1}, MAX_ELECTIONS)
 
 
 def lose_and_regain(facts):

@@ -21,9 +21,10 @@ from tests.campaigns.slow.draw import STALL_SECONDS, Trial
 from tests.campaigns.slow.judge import CROWD, SETTLED
 from tests.campaigns.slow.plan import BASE, PASSWORD, Plan
 from tests.docs.zeromq_programs import definitions, pointed_at
+from tests.harness.balancer import Balancer
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.files import read_whole, write_whole
-from tests.lab.hosts import ROOT, Lab
+from tests.lab.hosts import ROOT, Host, Lab
 from tests.lab.processes import ETCD_PORT, WATCH_PORT, Nodes, Supervised
 from tests.lab.records import Round, read_round
 from tests.lab.run import NODES, WITNESS
@@ -60,9 +61,10 @@ class Outcome:
 
 def play(trial: Trial, product: Product, directory: Path) -> Outcome:
     hosts = [*NODES[: trial.nodes], APPS, WITNESS]
-    isolated = True if trial.kind == "delay" else None  # only a delay needs the lab's own network
-    with Lab(directory / "hosts", hosts, isolated=isolated, disk_bytes=1 << 30) as lab:
-        world = World(lab, directory, trial, product)
+    # Late packets need the lab's own network. The relays that delay answers run here, so they need loopback.
+    isolated = {"network": True, "delay": False}.get(trial.kind)
+    with ExitStack() as relays, Lab(directory / "hosts", hosts, isolated=isolated, disk_bytes=1 << 30) as lab:
+        world = World(lab, directory, trial, product, relays)
         try:
             world.play()
         except WaitedInVain as error:
@@ -75,7 +77,7 @@ def play(trial: Trial, product: Product, directory: Path) -> Outcome:
 class World:
     """Owns the processes of one trial."""
 
-    def __init__(self, lab: Lab, directory: Path, trial: Trial, product: Product) -> None:
+    def __init__(self, lab: Lab, directory: Path, trial: Trial, product: Product, relays: ExitStack) -> None:
         self._lab, self._directory, self._trial = lab, directory, trial
         self._python = product.words(directory)
         flags = ["--memory-mib=600"] if trial.kind == "read" else []
@@ -90,8 +92,9 @@ class World:
             write_client_keys(directory / "root.key", keys.root_client())
             self._with_keys = ["env", f"ASSENT_KEYS={directory / 'root.key'}"]
         self._nodes = Nodes(hosts, directory, status, has_names=False, **options)
-        self._endpoints = list(self._nodes.endpoints.values())
-        places = [(self._nodes.endpoints[each.name], f"tcp://{each.address}:{WATCH_PORT}") for each in hosts]
+        self._relays: dict[str, list[Balancer]] = {}  # by node: before its client port and its watch port
+        places = [self._place_of(each, relays) for each in hosts]
+        self._endpoints = [client for client, _ in places]
         (directory / "page.py").write_text(pointed_at(places, definitions(product.tree / "docs/zeromq.md")))
         self._go = go_load(Path(__file__).with_name("slow_program.go")) if "go" in trial.programs else None
         self._proxies: list[Supervised] = []
@@ -99,6 +102,21 @@ class World:
         self._holds: dict[str, int] = {}
         self._first_revision = 0
         self.outcome = Outcome("not finished", [], [])
+
+    def _place_of(self, host: Host, relays: ExitStack) -> tuple[str, str]:
+        """Returns the endpoints at which programs reach a node, and makes the node advertise them."""
+        client, watch = self._nodes.endpoints[host.name], f"tcp://{host.address}:{WATCH_PORT}"
+        if self._trial.kind == "delay":
+            ways = [relays.enter_context(Balancer([each], host=host.address)) for each in (client, watch)]
+            self._relays[host.name] = ways
+            client, watch = (way.endpoint for way in ways)
+            self._nodes.by_name[host.name].arguments += [
+                "--advertise-client",
+                client,
+                "--advertise-watch",
+                watch,
+            ]
+        return client, watch
 
     def play(self) -> None:
         trial = self._trial
@@ -129,7 +147,7 @@ class World:
             last_revision = self._errand("end")
             self._order("heard", stop=1, last_revision=last_revision)
         finally:
-            facts = judge.Facts(self._round(), began, healed, trial.patience_seconds, self._holds, elections)
+            facts = judge.Facts(self._round(), began, healed, trial.patience_of, self._holds, elections)
             self.outcome.promise += judge.complaints_of(facts)
             self.outcome.summary = self._summary(facts)
         self._judge_safety(last_revision)
@@ -168,7 +186,7 @@ class World:
         pause_seconds = 1.0 if trial.kind in ("quota", "crowd") else 0.4
         known = name, kind, trial.seed, list(endpoints), str(self._directory), self._first_revision
         password = PASSWORD if trial.has_logins else ""
-        write_whole(path, asdict(Plan(*known, trial.patience_seconds, pause_seconds, clients, password)))
+        write_whole(path, asdict(Plan(*known, trial.patience_of(name), pause_seconds, clients, password)))
         if kind == "go":
             return self._start(APPS, name, self._go, path)
         module = "page_program" if kind == "page" else "own_program"
@@ -260,6 +278,10 @@ class World:
         disk = host.outside(host.directory / "slow")
         with ExitStack() as stack:
             if kind == "delay":
+                for relay in self._relays[name]:
+                    relay.delay_seconds = size
+                    stack.callback(setattr, relay, "delay_seconds", 0.0)
+            elif kind == "network":
                 for link in (APPS, name), (name, APPS):
                     self._lab.switch.change(*link, Settings(delay_seconds=size / 2))
                     stack.callback(self._lab.switch.change, *link)
