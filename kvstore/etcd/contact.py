@@ -177,7 +177,7 @@ class Contact:
             self._revision = revision
             self.confirm()
         usual_beats = max(LOST_BEATS, ELECTIONS * self.election_seconds / BEAT_SECONDS)
-        if self._silent_beats <= usual_beats + self.lag_seconds / BEAT_SECONDS:
+        if self._silent_beats <= usual_beats + 2 * self.lag_seconds / BEAT_SECONDS:
             return
         if not self.is_lost:
             self.is_lost = True

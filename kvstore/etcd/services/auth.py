@@ -95,7 +95,8 @@ async def authenticate(
 ) -> messages.AuthenticateResponse:
     if proxy.logins.needs_login is False:
         raise Refusal(*NOT_ENABLED)
-    user = await proxy.logins.learn(request.name) if request.name else None
+    seconds = caller.slow_seconds
+    user = await proxy.logins.learn(request.name, timeout_seconds=seconds) if request.name else None
     if not proxy.logins.must_log_in:
         raise Refusal(*NOT_ENABLED)
     password_hash = b"" if user is None else user.password

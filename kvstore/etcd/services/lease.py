@@ -115,7 +115,7 @@ async def keep_alive(
         while (renewal := await open_renewals.get()) is not None:
             number, renewing = renewal
             revision, ttl_seconds = await renewing
-            await proxy.logins.confirm(caller)
+            await proxy.logins.confirm(caller, is_renewal=True)
             proxy.renewals.note_answer(caller.address)
             await send(renewal_response(proxy.encoded_header(revision), number, ttl_seconds))
 
