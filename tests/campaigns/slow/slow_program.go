@@ -9,7 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
+	"net/http"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -284,10 +284,12 @@ func waitForOrder(name string) int64 {
 func answer(done string) { check(os.WriteFile(plan.Directory+"/"+plan.Name+"."+done, nil, 0o644)) }
 
 func connect() {
-	for ; ; time.Sleep(time.Second / 10) { // the proxy may still be starting
-		if connection, err := net.Dial("tcp", plan.Endpoints[0]); err == nil {
-			connection.Close()
-			break
+	for ; ; time.Sleep(time.Second / 10) { // until a node has answered it, a new proxy reports an outage
+		if answer, err := http.Post("http://"+plan.Endpoints[0]+"/v3/maintenance/status", "", nil); err == nil {
+			answer.Body.Close()
+			if answer.StatusCode != http.StatusServiceUnavailable {
+				break
+			}
 		}
 	}
 	config := clientv3.Config{Endpoints: plan.Endpoints, DialTimeout: patience}
