@@ -1,4 +1,22 @@
-"""Checks that a slow cluster is only slow. Each seed is one trial. The logs of a failure stay."""
+"""Checks that a slow cluster is only slow. Each seed is one trial. The logs of a failure stay.
+
+Programs write, watch, and hold leases, locks and jobs. Some clusters are encrypted, and in some trials more
+programs and a proxy start during the slowness. A crowd starts beside 20 holders of locks, and the nodes may
+stall for 2.5 s as it arrives.
+
+Timeouts and TTLs are five times the delay, and at least 10 s. A slow sync counts twice, because a write also
+waits for the sync that is under way. A program that connects during a delay gets three times as long, and
+the code of the ZeroMQ guide keeps its own timeouts.
+
+Each call must succeed, each event must come within the timeout, and no lease, lock or job may be lost. A
+crowd may try again, but must join while the nodes are slow. The term may rise by three at most. From 10 s
+after the slowness, no call or event may take over 2 s.
+
+A failure names the program and the part of the promise. A busy machine can fail a trial, so each result has
+the load average, and says if a program was held up. Options replace what a seed draws:
+
+    python -m tests.campaigns.slow --minutes 0 --seed 1 --kind delay --size 2.3 --tree ../old
+"""
 
 from __future__ import annotations
 
@@ -23,7 +41,11 @@ def programs(text: str) -> tuple[str, ...]:
 
 
 def make_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m tests.campaigns.slow", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.campaigns.slow",
+        description=__doc__,
+        formatter_class=argparse.RawTextHelpFormatter,
+    )
     parser.add_argument("--minutes", type=float, default=30.0, help="0 runs one seed; by default %(default)g")
     parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000), help="the first one")
     parser.add_argument("--tree", type=Path, default=Product().tree, help="another checkout of the product")
