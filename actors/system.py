@@ -34,8 +34,9 @@ SLOW_TURN_SECONDS = 0.2
 # A turn longer than this means that the process was stopped or starved. The kernel may then hold frames that
 # the I/O thread has not read.
 STALL_SECONDS = 0.1
-# A turn that leaves peers' frames unread postpones the deadlines of `runs_last` actors, which would otherwise
-# decide without those frames. A flood of frames may postpone them for at most this many turns.
+# A turn that leaves peers' frames unread postpones the timers (`on_deadline`) of `runs_last` actors, which
+# would otherwise decide without those frames. A flood of frames may postpone them for at most this many
+# turns.
 MAX_TURNS_HELD = 4
 # Messages to a peer are joined into frames up to this size. A heartbeat that is sent a moment later waits for
 # the rest of one frame at most, and the receiver hears from this node after each frame.
@@ -60,7 +61,7 @@ class _Cell:
     def __init__(self, actor: Actor) -> None:
         self.actor = actor
         self.incoming: list[tuple[Address, object]] = []  # received by the system, and not yet by the actor
-        self.is_stirred = False  # the actor must run: it has messages, or its deadline is due
+        self.is_stirred = False  # the actor must run: it has messages, or its timer is due
         self.has_run = False  # the actor ran in this turn, and its `on_turn_end` is still to come
 
 
@@ -95,7 +96,7 @@ class System:
         assert 0 <= (cluster_id or 0) < 2**64, f"cluster id {cluster_id} is out of range"
         self.node = node
         self.incarnation = secrets.randbits(63) if incarnation is None else incarnation
-        # Actors call these through their base class. Binding them here saves a call.
+        # Actors call the next five functions through their base class. Binding them here saves a call.
         self.now = clock.now
         self.send_frame = transport.send_frame
         self.publish = transport.publish
@@ -122,7 +123,7 @@ class System:
         self._by_port: dict[str, Actor] = {}
         self._filter = FrameFilter(node, cluster_id, self.counters, welcomes_strangers=welcomes_strangers)
         self._prefixes = Prefixes(node, cluster_id or 0, self.incarnation, storage_id)
-        # Messages that were handed over, by sender and receiver. For each, an empty frame is in the mailbox.
+        # Objects passed by hand_over(), by sender and receiver. For each, an empty frame is in the mailbox.
         self._handed_over: defaultdict[tuple[str, str], deque[object]] = defaultdict(deque)
         self._peers: dict[str, str] = {}  # node to endpoint
         self._unreached: set[str] = set()  # the peers that are not connected, as last reported to the actors
@@ -177,7 +178,7 @@ class System:
         """Let in frames from `node`, and send those for it to `endpoint`. May be called at any time.
 
         Called again with another endpoint, it moves the connection. With a `storage_id`, frames are let in
-        only if they have that one.
+        only if the sender's data directory has that id.
         """
         assert node != self.node, f"node {node} is no peer of itself"
         if self._peers.get(node) != endpoint:
@@ -204,7 +205,7 @@ class System:
     def label_frames(
         self, actor: Actor, label_for: Callable[[str], str], is_foreign: Callable[[str], bool]
     ) -> None:
-        """See Actor.label_frames()."""
+        """Sets the text (label) that frames to each peer carry. See Actor.label_frames()."""
         self.flush(actor)
         self._labeller = self._by_name[actor.name]
         self._prefixes.label(label_for)
@@ -272,7 +273,7 @@ class System:
             self._transport.close()
 
     def stop(self, grace_seconds: float = 0.0) -> None:
-        """End `run` when all actors agree, at the latest after `grace_seconds`.
+        """End `run` once may_stop() is true for all actors, at the latest after `grace_seconds`.
 
         May be called from any thread, and from a signal handler. Called again, it can only shorten the grace.
         """
@@ -325,7 +326,7 @@ class System:
         self._transport.close()
 
     def turn(self, timeout_seconds: float | None = 0.0) -> None:
-        """Run one turn, after a wait of at most the timeout (None: until the first deadline or frame)."""
+        """Run one turn, after waiting at most the timeout (None: until a timer is due or a frame comes)."""
         if self._owner != get_ident():
             assert self._owner is None, "a system is run by the thread that started it"
             self.start()
@@ -351,7 +352,7 @@ class System:
             self._judge_turn(seconds)
 
     def next_deadline(self) -> float | None:
-        """Returns the earliest deadline of an actor, for a program that calls `turn` with its own clock."""
+        """Returns when the first actor's timer is due, for a program that calls `turn` with its own clock."""
         earliest: float = min(map(_deadline_of, self._cells), default=NEVER)
         return None if earliest == NEVER else earliest
 
@@ -429,9 +430,9 @@ class System:
             yield self._codec.join(waiting)
 
     def _wait(self, timeout_seconds: float | None) -> float:
-        """Wait, and return the time by which deadlines are judged.
+        """Wait for a frame or a timer. Return the time that decides which timers are due in this turn.
 
-        Everything that arrived before a deadline is thus received before `on_deadline` is called.
+        Everything that arrived before a timer was due is thus received before `on_deadline` is called.
         """
         began_at = self.now()
         due_at: float = min(map(_deadline_of, self._cells), default=NEVER)
@@ -519,9 +520,9 @@ class System:
             self.flush(cell.actor)
 
     def _holds_deadlines(self) -> bool:
-        """Counts a turn that left peers' frames unread. Returns whether it postpones deadlines.
+        """Counts a turn that left peers' frames unread. Returns whether timers are postponed for them.
 
-        See MAX_TURNS_HELD.
+        That concerns only the timers of `runs_last` actors, and at most MAX_TURNS_HELD turns in a row.
         """
         self._turns_held = (self._turns_held + 1) % (MAX_TURNS_HELD + 1)
         return self._turns_held > 0
@@ -536,7 +537,7 @@ class System:
                 self.flush(actor)
 
     def _run_actors(self, now: float, held: bool) -> None:
-        """Run each actor that has messages or a due deadline. Idle actors cost nothing.
+        """Run each actor that has messages or a due timer. Idle actors cost nothing.
 
         `filter` is lazy, so it finds actors that got messages from those before them. The second round is for
         messages from later actors to earlier ones, which are answers most often: they need not wait for the

@@ -88,7 +88,7 @@ REMEDIES: Final = {
         "Keep its log and its data directory, to find the cause. Let it begin anew: stop it, start it on an "
         "empty data directory, and then:",
         "assent member replace {subject}",
-        alarm_after_seconds=30.0,  # a third node decides within seconds which of two is wrong
+        alarm_after_seconds=30.0,  # a third node's state shows within seconds which of two is wrong
     ),
     "space_low": Remedy(
         "bad",
@@ -215,7 +215,7 @@ REMEDIES: Final = {
         "Let --restore-from name the place to which `assent snapshot schedule --continuous` writes. If that "
         "is a disk, check that it is mounted. Give {subject} access to it, with its --encryption-key. Take "
         "--allow-empty-source out of the settings. After a change of settings, restart the nodes one by one.",
-        alarm_after_seconds=10.0,  # the source is read again twice in that time
+        alarm_after_seconds=10.0,  # the node reads --restore-from twice more in that time
         public_text="the settings of the restore are wrong; those who may operate see why",
     ),
     "founders_few": Remedy(
@@ -232,7 +232,7 @@ REMEDIES: Final = {
         "A founder of {subject} is no member",
         "Start that node. If it is gone for good, name a member instead, in --founders, or in --seeds if you "
         "give no --founders. Give all nodes the same list, and restart them one by one.",
-        alarm_after_seconds=60.0,  # a new machine may be among the seeds a moment before it starts
+        alarm_after_seconds=60.0,  # a new machine may be listed in --seeds a moment before it starts
     ),
     "time_doubtful": Remedy(
         "warning",

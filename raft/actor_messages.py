@@ -23,11 +23,11 @@ class Reason(StrEnum):
     TRANSFERRING = "transferring"  # leadership is being handed over: try again in a moment
     OVERLOADED = "overloaded"  # a limit was reached: try again later
     SHUTTING_DOWN = "shutting_down"  # this node is about to end: go to another
-    EXPIRED = "expired"  # the deadline passed before the command was proposed
+    EXPIRED = "expired"  # the request timed out before the command was proposed
     FENCED = "fenced"  # this node's state differs from the others': go to another node
-    # With these two, the command was proposed. It may have been applied, or may be applied later.
+    # With the next two reasons, the command was proposed. It may have been applied, or may be applied later.
     CONFLICT_WITH_LEADER = "conflict_with_leader"  # a new leader overwrote the entry (Raft figure 8)
-    OUTCOME_UNKNOWN = "outcome_unknown"  # leadership was lost, or the deadline passed, before the apply
+    OUTCOME_UNKNOWN = "outcome_unknown"  # leadership was lost, or the request timed out, before the apply
 
 
 @dataclass(slots=True)
@@ -46,7 +46,10 @@ class Propose:
 
 @dataclass(slots=True)
 class Queued:
-    """replication to gateway, if asked for: the commands are in this leader's log, from `first_index` on."""
+    """replication to gateway: the commands are in this leader's log, from `first_index` on.
+
+    Sent only for a Propose with `wants_notices`.
+    """
 
     first_index: int
     term: int
@@ -56,7 +59,10 @@ class Queued:
 
 @dataclass(slots=True)
 class CommitNotice:
-    """replication to gateway, if asked for: `counts[i]` more entries of `tickets[i]` are committed."""
+    """replication to gateway: `counts[i]` more entries of `tickets[i]` are committed.
+
+    Sent only for a Propose with `wants_notices`.
+    """
 
     tickets: list[int]
     counts: list[int]
@@ -69,7 +75,8 @@ class Read:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
-    # Who sent each ticket. If given, slow queries of different owners are served in turn.
+    # For each ticket, a number for the user that sent it, or for the connection if that has no user. If
+    # given, the slow queries of different senders take turns.
     owners: Sequence[int] = field(default=(), compare=False)
 
 
@@ -80,7 +87,8 @@ class LocalRead:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
-    # Who sent each ticket. If given, slow queries of different owners are served in turn.
+    # For each ticket, a number for the user that sent it, or for the connection if that has no user. If
+    # given, the slow queries of different senders take turns.
     owners: Sequence[int] = field(default=(), compare=False)
 
 
@@ -107,7 +115,8 @@ class ReadReady:
     tickets: list[int]
     counts: list[int]
     bodies: list[bytes]
-    # Who sent each ticket. If given, slow queries of different owners are served in turn.
+    # For each ticket, a number for the user that sent it, or for the connection if that has no user. If
+    # given, the slow queries of different senders take turns.
     owners: Sequence[int] = field(default=(), compare=False)
 
 
@@ -150,7 +159,7 @@ class Abandoned:
 class QueryStatus:
     """gateway to replication to applier: each adds its facts to `fields`.
 
-    If `metrics` is a map, each adds its measurements to it, keyed by series name.
+    If `metrics` is a map, each adds its measurements to it, keyed by the metric's name.
     """
 
     ticket: int
@@ -196,7 +205,7 @@ class Campaign:
 class LeaderSilent:
     """election to replication: no leader was heard for the minimum election timeout.
 
-    The node may now grant votes to other candidates (the vote gate opens).
+    The node may now grant votes to other candidates, which it refuses while it hears a leader.
     """
 
     term: int
@@ -289,7 +298,8 @@ class MembershipChanged:
     configuration: bytes  # encoded (raft/core/membership.py)
     is_committed: bool
     is_removed: bool  # this node was a member and was removed, which is final
-    committed_index: int = 0  # while this one is uncommitted: the index and encoding of the last committed
+    # While this configuration is uncommitted, the next two fields have the last committed one.
+    committed_index: int = 0
     committed: bytes = b""
 
 
@@ -328,14 +338,14 @@ class NodeFenced:
 
 @dataclass(slots=True)
 class LogForgotten:
-    """replication to applier, which owns the fence: this node has lost entries that it had acknowledged."""
+    """replication to applier: stop serving, as this node has lost entries that it had acknowledged."""
 
     forgotten: Forgotten
 
 
 @dataclass(slots=True)
 class LogDisputed:
-    """replication to applier, which owns the fence: this node's log and a leader's have diverged."""
+    """replication to applier: stop serving, as this node's log and a leader's have diverged."""
 
     dispute: Dispute
 
@@ -355,7 +365,9 @@ class SpaceChanged:
 
 @dataclass(slots=True)
 class StateSize:
-    """applier to gateway: the size of the state machine's content. Sent at a tick if it has changed.
+    """applier to gateway: the size of the state machine's content.
+
+    The applier checks the size every TICK_SECONDS, and sends it if it has changed.
 
     applier to replication: about how large a snapshot would be now. This is 0 for a state whose log takes
     much longer to apply than its snapshot takes to restore.
@@ -370,7 +382,7 @@ class StateSize:
 
 @dataclass(slots=True)
 class StatesDiffer:
-    """applier to gateway: the members whose state differs from this node's. Sent at a tick on a change."""
+    """applier to gateway: the members whose state differs from this node's. Sent when that list changes."""
 
     nodes: list[str]
 

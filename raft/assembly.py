@@ -86,12 +86,16 @@ class Assembly:
             raise
 
     def stop(self) -> None:
-        """Stops the system. May be called from any thread. A leader gets an election timeout to hand over."""
+        """Stops the system. May be called from any thread.
+
+        The actors get one election timeout to finish, in which a leader hands over. A replicated class gets
+        CLASS_STOP_TIMEOUTS of them, because it also waits for its pending commands to commit.
+        """
         timeouts = 1 if self._guard is None else CLASS_STOP_TIMEOUTS
         self.system.stop(timeouts * self.plan.settings.election_timeout_seconds)
 
     def start_over(self) -> None:
-        """Builds a new system, which starts from the snapshot that the guard has chosen."""
+        """Builds new actors after the replayed state proved wrong. They start from another snapshot."""
         machine, directory = self.plan.machine, self.directory
         assert isinstance(machine, Guarded) and self._guard and directory, "only a class starts over"
         self._guard.close()

@@ -12,7 +12,7 @@ On one connection, heartbeats would wait behind megabytes of log for a node that
 slow link, a leader would lose its majority that way. Sending less at a time would slow down every node that
 catches up. Priorities within one connection come too late for data that libzmq and the kernel already hold.
 The cost: two nodes need four connections, and an answered heartbeat does not prove that earlier appends
-arrived, so the leader asks for that separately.
+arrived, so the leader asks separately what a follower has received.
 """
 
 from __future__ import annotations

@@ -24,7 +24,8 @@ from kvstore.client import ClusterMismatch, NodeStatus
 from kvstore.errors import AssentError, NoLeader, PermissionDenied, Unreachable
 
 LOG_FILE_BYTES: Final = 4 << 20  # a log file ends with the block that crosses this size
-FIRST_ENTRIES: Final = 4  # entries saved from before a starting point, so that logs can be compared
+# Entries saved from before the index where the archive begins or resumes, to compare logs by.
+FIRST_ENTRIES: Final = 4
 ATTEMPT_SECONDS: Final = 0.7  # the timeout for one node, while there are others to try
 TELL_SECONDS: Final = 2.0
 # How long a successful comparison of the logs is trusted. Nodes cannot be rolled back and overtake the
@@ -35,7 +36,10 @@ LASTING: Final = (WrongArchive, WrongKey, PermissionDenied, ClusterMismatch)
 
 
 class _Draft:
-    """The entries after `index` that will form the next log file, and the archive's tail with them."""
+    """The entries after `index` that will form the next log file.
+
+    `tail` has the digests of the archive's last entries, including these.
+    """
 
     def __init__(self, index: int, tail: Tail) -> None:
         self.first_index, self.last_index, self.tail = index + 1, index, tail
@@ -52,8 +56,8 @@ class _Draft:
 class Archiver:
     """Follows the cluster's log, and writes it to the archive.
 
-    Owned by one thread. Other threads read its fields, and the keeper's thread sets `needed_index`,
-    `based_index`, `listed_index` and `has_met_fork`.
+    Owned by one thread. Other threads read its fields, and the thread that adds base backups (`keeper.py`)
+    sets `needed_index`, `based_index`, `listed_index` and `has_met_fork`.
     """
 
     def __init__(
@@ -69,7 +73,7 @@ class Archiver:
         """Reads the archive's state from `storage`. Raises ArchiveUnavailable and WrongArchive."""
         self._feed, self._storage, self._warn, self._now = feed, storage, warn, now
         self._given = list(endpoints)
-        # Also gets the other members' endpoints. The last one that worked comes first.
+        # The given endpoints, and later those of the other members too. The last one that worked comes first.
         self._endpoints = list(endpoints)
         self._timeout_seconds = timeout_seconds
         self._attempt_seconds = timeout_seconds  # a distant node's first answer takes long
@@ -79,14 +83,14 @@ class Archiver:
             raise WrongArchive(
                 f"{storage.address} has backups, but does not say of which cluster. {NEW_ARCHIVE}"
             )
-        self.owner: Owner | None = None  # None until the cluster is verified to be the archive's
+        self.owner: Owner | None = None  # the archive's cluster; None until the nodes prove to belong to it
         self.status: NodeStatus | None = None  # the latest status from that cluster
-        # Continue after the last log file or gap. A base may be further ahead, but the entries before it are
-        # still wanted.
+        # Continue after the last log file or gap. A base backup may be further ahead, but the entries before
+        # it are still wanted.
         ends = [(log_file.last_index, log_file.mark) for log_file in catalog.log_files[-1:]]
         ends += [(gap.last_index, ends[0][1] if ends else Mark()) for gap in catalog.gaps]
         self.saved_index, self._mark = max(ends or catalog.bases or [(0, Mark())])
-        # The saved entries are useful only once this index can be restored, which needs a base.
+        # The saved entries are useful only once this index can be restored, which needs a base backup.
         self.needed_index = self.saved_index
         self.based_index = catalog.restorable_index
         self._complete_at: float | None = None  # all writes acknowledged before this time are saved
@@ -95,9 +99,9 @@ class Archiver:
         self._last_base = max(catalog.bases, default=None)
         self._sure_until = 0.0  # until this time, the nodes' log is trusted to continue the archive
         self._why_disputed = why_disputed(storage, catalog)
-        self.listed_index = 0  # the archive's last index, from any archiver, at the keeper's last listing
-        # The log up to this index could not be compared with the nodes', so a newer base is needed. The same
-        # holds for a base that is ahead of the saved log.
+        self.listed_index = 0  # the last index that any archiver had saved when the files were last listed
+        # The log up to this index could not be compared with the nodes', so a newer base backup is needed.
+        # The same holds for a base backup that is ahead of the saved log.
         self.doubted_index = catalog.last_index if catalog.last_index > self.saved_index else 0
 
     def catch_up(self) -> None:
@@ -135,7 +139,7 @@ class Archiver:
         while endpoint := next((each for each in self._endpoints if each not in asked), ""):
             asked.add(endpoint)
             try:
-                listed_index = self.listed_index  # read first, so this index was committed before the status
+                listed_index = self.listed_index  # read before the status, which must then cover it
                 self._feed.confirm(endpoint, self._attempt_seconds)
                 status = self._feed.status(endpoint, self._attempt_seconds)
                 named = status.way_to(status.node, endpoint)
@@ -208,7 +212,7 @@ class Archiver:
         """
         if self._why_disputed:
             raise WrongArchive(self._why_disputed)
-        has_met_fork = self.has_met_fork  # read first, so only a flag that the comparison saw is cleared
+        has_met_fork = self.has_met_fork  # read before the comparison, so that a flag set meanwhile stays
         if why := self._why_forked(endpoint, status):
             with suppress(ArchiveUnavailable):
                 self._storage.write(FORKED_NAME, b"")
@@ -223,8 +227,8 @@ class Archiver:
     def _check_listed(self, endpoint: str, status: NodeStatus, listed_index: int) -> None:
         """Raises if another archiver has saved entries beyond these nodes' log.
 
-        That happens if it runs on a copy of the cluster that is ahead, whose files do not overlap with this
-        archiver's yet.
+        That happens if the other archiver runs on a copy of the cluster that is ahead, whose files do not
+        overlap with this archiver's yet.
         """
         if status.applied_index < listed_index:
             self._feed.confirm(endpoint, self._attempt_seconds)  # the node may have restarted
@@ -314,7 +318,7 @@ class Archiver:
     def _skip_to(self, endpoint: str, status: NodeStatus) -> None:
         """Skips to the node's applied index, and records any gap.
 
-        The next base then lies within the saved log.
+        The next base backup then lies within the saved log.
         """
         mark = Mark(status.revision, status.history_time_ms)
         if self.saved_index:

@@ -61,7 +61,7 @@ class Rebuilt:
 class _OnReaching(AtRevision):
     """Stops right after the entry that creates the revision."""
 
-    is_within_entry = False  # that entry also created later revisions
+    is_within_entry = False  # the entry that created the revision also created later ones
 
     def _shortened(self, machine: StoreMachine, body: bytes | None, left: int) -> Bodies:
         if not left:
@@ -90,7 +90,7 @@ class Replay:
         self.damages: dict[str, str] = {}  # what is wrong, by the name of the file
         self._overlaps = Overlaps(storage)
         self._dispute = read_dispute(storage, self.catalog)
-        # The reason for each fork that ended a replay, by the last index applied.
+        # Why a replay ended where two files disagree (a fork), by the last index applied.
         self._forks: dict[int, str] = {}
 
     def newest(self) -> tuple[Rebuilt, str]:
@@ -99,7 +99,7 @@ class Replay:
         return rebuilt, self._why_short(rebuilt, self.catalog.known_index)
 
     def settled_at(self, revision: int) -> Rebuilt:
-        """Returns the store at `revision`, with the users, quotas and other settings that it had last.
+        """Returns the store at `revision`, with the last users, quotas and other settings of that revision.
 
         Lease renewals and similar commands create no revision. Those after the last change of a setting are
         left out, so that the result does not depend on when the archive is read.
@@ -123,14 +123,19 @@ class Replay:
         return self._run(self._bases_before(revision)[1], _OnReaching(revision))
 
     def _bases_before(self, revision: int) -> tuple[Base, list[Base]]:
-        """Returns the last base at or before `revision`, and the bases from which to replay that revision."""
+        """Returns the last base backup at or before `revision`, and those from which to replay up to it."""
         earlier = [base for base in self.catalog.bases if base.mark.revision <= revision]
         self._check_start(earlier, f"revision {revision}")
         bases = self._span_of(earlier[-1]).bases
         return earlier[-1], [base for base in bases if base.mark.revision < revision] or bases[:1]
 
     def _settle(self, rebuilt: Rebuilt, span: Span) -> int:
-        """Returns the index of the last change of settings at this revision. May apply entries beyond it."""
+        """Returns the index of the last change of users, quotas or the like at the revision of `rebuilt`.
+
+        Such commands create no revision, so several may follow the entry that created that revision. If none
+        does, the current applied index is returned. The search applies entries to `rebuilt`, and may leave it
+        past the returned index.
+        """
         machine = rebuilt.machine
         index, revision, last_index = machine.applied_index, machine.revision, 0
         later = (
@@ -172,7 +177,7 @@ class Replay:
         bases = [base for base in self.catalog.bases if base.mark.time_ms <= time_ms]
         self._check_start(bases, wanted)
         rebuilt = self._start(bases)
-        # The base is too new: its time came from the archiver's clock, which was behind.
+        # The base backup is too new: its time came from the archiver's clock, which was behind.
         while stop.is_passed(rebuilt.machine):
             bases = [base for base in bases if base.log_index < rebuilt.machine.applied_index]
             if not bases:
@@ -192,7 +197,7 @@ class Replay:
         return rebuilt
 
     def verify(self) -> list[str]:
-        """Restores each base, and applies the changes up to the next one. Returns what is wrong."""
+        """Restores each base backup, and applies the changes up to the next one. Returns what is wrong."""
         problems = [
             f"the files with the log entries {gap.first_index} to {gap.last_index} are missing"
             for gap in self.catalog.lost()
@@ -210,7 +215,8 @@ class Replay:
     def _verify_span(self, span: Span) -> Iterator[str]:
         """Yields the problems in one unbroken span of the archive.
 
-        Verifying takes long, so rotation may delete bases and the oldest log files meanwhile.
+        Verifying takes long, so the archiver may delete expired base backups and the oldest log files
+        meanwhile.
         """
         bases = deque(span.bases)
         # The index and fingerprint that the replay from the previous base has reached.
@@ -256,7 +262,7 @@ class Replay:
             )
 
     def _why_short(self, rebuilt: Rebuilt, wanted_index: int) -> str:
-        """Returns why the replay ended before `wanted_index` or at a dispute, or "" if it did neither."""
+        """Returns why the replay ended before `wanted_index` or at a recorded divergence, or else ""."""
         index = rebuilt.machine.applied_index
         if self._dispute and self._dispute.log_index == index + 1:  # even if a gap begins there
             return self._dispute.why
@@ -296,7 +302,7 @@ class Replay:
     # -- replaying -------------------------------------------------------------------------------------
 
     def _run(self, bases: Sequence[Base], stop: Stop) -> Rebuilt:
-        """Restores the last intact base of `bases`, and replays until `stop` or the end of the log files."""
+        """Restores the last intact backup in `bases`, and replays until `stop` or the log's end."""
         self._apply(rebuilt := self._start(bases), stop)
         return rebuilt
 
@@ -310,7 +316,8 @@ class Replay:
     def _fork(self, after_index: int, last_index: int) -> Fork | Dispute | None:
         """Returns the first point at which the archive's histories diverge, if any.
 
-        A recorded dispute counts too, because the files after it may all come from one history, and so agree.
+        A divergence that an archiver has recorded (a dispute) counts too, because the files after it may all
+        come from one history, and so agree.
         """
         fork, dispute = self._overlaps.fork(self._usable, after_index, last_index), self._dispute
         if dispute and 0 < dispute.log_index <= (fork.log_index - 1 if fork else last_index):

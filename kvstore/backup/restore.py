@@ -62,8 +62,9 @@ def restore_node(
     """Make `data_dir` from the backup in `file`, for the node `name` of `members`.
 
     With `keep_revisions` the new cluster has the history of the file, and counts on from its revision. If
-    `bump_revision` is set, the revision is raised by that amount instead of by the clock. `amend` is called
-    with the keys before they are written. It may change some, but not with `keep_revisions`.
+    `bump_revision` is set, the new cluster's revision jumps by that amount, and not to a number derived from
+    the time. `amend` is called with the keys before they are written. It may change some, but not with
+    `keep_revisions`.
 
     The whole file is checked first. Raises DamagedBackup, UnusableSnapshot, UnknownFormat, WrongDirectory,
     DirectoryInUse, StorageFailed.
@@ -72,8 +73,8 @@ def restore_node(
     amend(RestoredKeys(machine))
     if not keep_revisions:
         if header.cluster_id == ETCD:
-            # Only from version 4 on does a state record the cluster that it replaces. The time is a constant,
-            # because all members must write the same bytes.
+            # Only from cluster version 4 on does a state record the cluster that it replaces. The time is a
+            # constant, because all members must write the same bytes.
             machine.adopt_version_4(1)
         machine.await_raise([(header.cluster_id, machine.origin)])
     if header.cluster_id == ETCD:
@@ -115,8 +116,8 @@ def write_node(
         member: with_note(address, note_of(address)._replace(bump=bump))
         for member, address in members.items()
     }
-    # The id depends on the new content and on the bump in the addresses' notes. So members that would bump
-    # the revision differently cannot form one cluster.
+    # The id depends on the new content and on `bump`, which is stored with each address. So members that
+    # would bump the revision differently cannot form one cluster.
     cluster_id = derive_restored_id(header, addresses, token)
     configuration = Configuration(members, addresses=addresses).founded(PENDING).encode()
     meta = header.meta._replace(configuration=configuration)

@@ -107,7 +107,7 @@ HEADINGS = {
     "cluster": "Cluster",
     "completion": "Other",
 }
-_NAME_COLUMNS = 10  # so that the groups line up
+_NAME_COLUMNS = 10  # the least width of a command's name in `--help`, so that the groups line up
 
 
 class CommandMissing(click.UsageError):
@@ -291,7 +291,8 @@ def cli(
 
     `assent COMMAND --help` explains a command.
     """
-    # Check that the key file is readable, except for `snapshot`, whose schedule may have --fallback-keys.
+    # Check that the key file is readable, except for `snapshot`: `snapshot schedule` may have --fallback-keys
+    # to use instead.
     if key_file and ctx.invoked_subcommand != "snapshot":
         click.Path().convert(key_file, next(each for each in cli.params if each.name == "key_file"), ctx)
     ctx.obj = Invocation(endpoints, timeout_seconds, write_out, key_file, ctx.obj)

@@ -5,7 +5,8 @@ the asyncio one. A generator yields one step after the other, and is sent the ou
 `client.lowlevel.run()` carries the steps out. It throws every exception into the generator, a cancellation or
 a KeyboardInterrupt too, so that the generator can clean up.
 
-A `Call` is a step as well. It has the timeout of the run, and goes to its `endpoint` if it has one.
+A `Call` is a step as well. It has the timeout that was given to run(), and goes to its `endpoint` if it has
+one.
 """
 
 from __future__ import annotations

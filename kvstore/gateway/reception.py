@@ -66,7 +66,7 @@ class Reception:
         counters: Counter[str],
         take_other: Callable[[PendingFrame, list[bytes], float], None],
     ) -> None:
-        """`take_other` handles admin and snapshot requests, client lists, and ownerless lease grants."""
+        """`take_other` handles admin and snapshot requests, CLIENTS, and grants of leases without a user."""
         self._host = host
         self._connections = connections
         self._callers = callers
@@ -164,7 +164,8 @@ class Reception:
         Channel frames are recognised only here, so that ordinary requests do not pay for the test.
         """
         is_direct = not (self._connections.is_relayed(connection) or has_envelope(connection))
-        # A channel is not relayed twice, and it needs a socket that accepts many replies.
+        # A channel is a connection that this node carries for a client. It is not relayed twice, and it needs
+        # a socket that accepts many replies.
         if payload.startswith(CHANNEL_BYTE) and is_direct:
             try:
                 self._relay.take(connection, payload)

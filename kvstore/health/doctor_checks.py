@@ -26,7 +26,7 @@ MAX_LAG_ENTRIES: Final = 10_000  # a node further behind may need a snapshot, as
 MAX_SYNC_SECONDS: Final = 0.1
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
-SCARCE_SPACE_FACTOR: Final = 2  # less than twice the wanted space is a warning
+SCARCE_SPACE_FACTOR: Final = 2  # warn if a node has less than twice the free disk space that it needs
 
 
 _IF_LOST: Final = (
@@ -143,7 +143,8 @@ def _ignored_users(cluster: SeenCluster) -> Iterator[CheckResult]:
 def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
     """Reports a split brain: several leaders under one cluster id.
 
-    A leader of an earlier term from the same bootstrap is harmless. It commits nothing, and steps down.
+    A leader of an earlier term is harmless if its cluster was created by the same bootstrap (`founding`). It
+    commits nothing, and steps down.
     """
     leaders = [each for each in cluster.statuses if each.role == "leader" and each.founding is not None]
     if any(
@@ -194,7 +195,7 @@ def _absent_members(cluster: SeenCluster) -> dict[str, Absence]:
 
 
 def _who_rebuilds(status: NodeStatus, cluster: SeenCluster) -> str:
-    """Returns the remedy for a member that has seeds and needs to be rebuilt."""
+    """Returns the remedy for a member that runs with --seeds and needs to be rebuilt."""
     node, newest = status.node, cluster.newest
     if not newest.leader:
         return f"{_mounted([node])} Only a leader can rebuild it, so the other voters need a majority first."
@@ -292,10 +293,10 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
 
 
 def _only_voter(cluster: SeenCluster) -> Iterator[CheckResult]:
-    """Warns if the cluster has one voter although its seeds name more nodes.
+    """Warns if the cluster has one voter although --seeds names more nodes.
 
-    New nodes do not become voters by themselves. The voter's own seeds may not list them, so the seeds of all
-    nodes are considered.
+    New nodes do not become voters by themselves. The voter's own --seeds may not list them, so the --seeds of
+    all nodes are considered.
     """
     newest = cluster.newest
     voters = [name for name, role in newest.members.items() if role == "voter"]

@@ -14,10 +14,11 @@ from kvstore.protocol_codes import BEHIND_TEXT
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus
 
-DISPUTES: Final = ("contradicted", "displaced")  # the fences that only an operator can resolve
+# Reasons for a node to stop serving that only an operator can resolve.
+DISPUTES: Final = ("contradicted", "displaced")
 
 Hearing: TypeAlias = Mapping[str, Mapping[str, int]]
-"""For each node whose view counts, its series `peer_reachable`: 0 for a member that it does not hear."""
+"""The metric `peer_reachable` of each node that the caller trusts: 0 for a member that it does not hear."""
 
 
 class Finding(NamedTuple):
@@ -66,7 +67,7 @@ def _data(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
 
 
 def _differences(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
-    """Finds the pairs of nodes whose states differ while neither is fenced."""
+    """Finds the pairs of nodes whose states differ while neither has stopped serving (is fenced)."""
     fenced = {status.node for status in statuses if status.fenced}
     for status in statuses:
         for other, found in (status.divergence or {}).items():

@@ -64,7 +64,7 @@ class Access:
         self._observer = observer
         self._user = user
         self._policy = policy
-        # The visitor for a server without a login. With a login, only its list of paths is used.
+        # The visitor for a server without a login. With a login, only the URL paths of its handlers are used.
         self._anybody = Visitor(client, observer, user)
         self._csrf = secrets.token_urlsafe()  # the CSRF token of visitors that need no login
         self._sessions = Sessions(client, self._visitor_of)

@@ -35,9 +35,10 @@ _SCANNED_KEYS: Final = 4000  # keys per call of has_put_after(), for which etcd 
 _SCANNED_BYTES: Final = 16 << 20
 _CHUNK_CALLS: Final = 500  # the most calls that are in flight at once
 _TRIAL_SECONDS: Final = 60
-_PARKING: Final = 0x7061726B  # the upper half of the id of a parking lease
-_OWNER_BITS: Final = 20  # the next bits of that id, a hash of the lease's owner
-_PLACES: Final = 1 << (32 - _OWNER_BITS)  # how many parking leases one owner can have
+# The upper half of the id of a parking lease, which holds copied keys until their own lease is copied.
+_PARKING: Final = 0x7061726B
+_OWNER_BITS: Final = 20  # the next bits of that id: a hash of Mirror.owner, which names the source
+_PLACES: Final = 1 << (32 - _OWNER_BITS)  # how many parking leases the copies from one source can have
 _PARKING_SECONDS: Final = 365 * 86_400
 
 Item = TypeVar("Item")
@@ -111,8 +112,9 @@ class Copied:
 class Mirror:
     """One run of a copy. With `deletes`, keys that the source lacks are deleted from the target.
 
-    With `parks`, leased keys are attached to temporary leases until their own are copied. That is needed if
-    the target may keep keys of its own, in this run or a later one.
+    With `parks`, leased keys are attached to temporary leases until their real leases are copied. That tells
+    them apart from the target's own keys, and is needed if the target may keep such keys, in this run or a
+    later one.
     """
 
     def __init__(
@@ -128,7 +130,9 @@ class Mirror:
         self._source_leases: set[int] = set()  # the source's leases when leases were last copied
         self._seen_leases: set[int] = set()  # all leases that the source had at any time of this run
         self._parking = self._parking_places() if parks else repeat(0)
-        self.owner = ""  # names this run's parking leases, since several sources may share a target
+        # Names the source. It goes into the ids of the temporary (parking) leases, since several sources may
+        # share a target.
+        self.owner = ""
         self.left_out: dict[int, int] = {}  # leases that are not to be copied, and how many keys each has
         self.found = Comparison()
         self.done = Copied()
@@ -305,7 +309,7 @@ class Mirror:
         return lease in _parking_leases(self.owner)
 
     def _parking_places(self) -> Iterator[int]:
-        """Yields a lease for each key that is to be parked."""
+        """Yields a temporary lease for each copied key whose real lease is not copied yet."""
         taken = self._target.leases()
         for lease in _parking_leases(self.owner):
             if lease not in taken:
@@ -316,7 +320,7 @@ class Mirror:
         )
 
     def _end_parking(self) -> None:
-        """Revokes the parking leases. That deletes the keys still parked, which the source no longer has."""
+        """Revokes the temporary leases, and so deletes the keys still on them, which the source now lacks."""
         is_over = is_parking if self._deletes else self.is_own_parking
         leases = set(filter(is_over, self._target.leases())) - self._source_leases
         self.done.deleted += self.found.forget_leased(leases)
@@ -335,7 +339,7 @@ def _parking_leases(owner: str) -> range:
 
 @contextmanager
 def trial_lease(side: Side) -> Iterator[int]:
-    """Grants a short lease without keys for the block. After an interruption it expires by itself."""
+    """Grants a short lease without keys for the `with` block. After an interruption it expires by itself."""
     lease = secrets.randbits(62) + 1
     side.grant({lease: _TRIAL_SECONDS})
     yield lease

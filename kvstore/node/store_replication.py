@@ -65,8 +65,8 @@ _REMEDIES: Final[dict[str, Any]] = {
     "new name. If this node was just restored, stop the nodes of the earlier restore, and restore it again. "
     "For a new cluster, stop all nodes and empty their directories",
 }
-# Consecutive writes share one timestamp entry. A new one is written after a pause of PAUSE_SECONDS, or when
-# the last is OLD_TIME_SECONDS old.
+# Consecutive writes share one timestamp entry. A new one is written after PAUSE_SECONDS without a write, or
+# when the last one is OLD_TIME_SECONDS old.
 PAUSE_SECONDS: Final = 0.01
 OLD_TIME_SECONDS: Final = 0.1
 QUIET_SECONDS: Final = 3.0  # after a member is silent this long, a node of its name may replace it
@@ -75,7 +75,11 @@ HEARD_SECONDS: Final = 2.0  # how long the gateway's reports about other nodes s
 
 @dataclass(slots=True)
 class SnapshotWanted:
-    """applier to replication, at each tick: take a snapshot, since the log is short but slow to replay."""
+    """applier to replication: take a snapshot, since the log is short but slow to replay.
+
+    The applier checks every TICK_SECONDS whether the entries since the last snapshot have replaced many
+    records, and repeats this message while that is so.
+    """
 
 
 class StoreReplication(ReplicationActor):
@@ -105,7 +109,8 @@ class StoreReplication(ReplicationActor):
         self._clocks = clocks
         self._tell_time_at = self._time_old_at = 0.0
         self._spare_after_timeouts = spare_after_timeouts
-        # The nodes that this node has asked to admit it, after it found that their cluster is the real one.
+        # The members of the real cluster that this node has asked to admit it, after it found that it had
+        # wrongly created a second cluster.
         self._applied_to: set[str] = set()
 
     def addresses(self) -> dict[str, str]:
@@ -183,9 +188,10 @@ class StoreReplication(ReplicationActor):
         """Does nothing: in the service, only an operator or the autopilot admits nodes."""
 
     def _name_applicant(self, message: ChangeConfiguration, name: str) -> None:
-        """Adds the new node's address and storage id to a request to renew the member `name`.
+        """Completes a request to replace the member `name` by a node with a new data directory (RENEW).
 
-        A node with seeds sends no Raft frames before it is admitted, so the id is taken from its hello.
+        Adds the new node's address, and the id of its directory. A node that runs with --seeds sends no Raft
+        frames before it is admitted, so both come from the Hello message in which it describes itself.
         """
         heard, now, peer = self._fresh_news(), self._core.configuration, self._core.progress.get(name)
         hello = heard and applicant_for(now, heard.hellos[0].cluster_id, heard.hellos, name)
@@ -206,8 +212,8 @@ class StoreReplication(ReplicationActor):
         for hello in heard.hellos:
             if hello.cluster_id == heard.hellos[0].cluster_id:
                 self._core.note_named(hello.configuration)
-            # Another cluster's leader. Use its hello, since its Raft frames may still go to this node's
-            # former address.
+            # Another cluster's leader. Use its Hello message, since its Raft frames may still go to this
+            # node's former address.
             elif hello.leads:
                 self._core.founding.meet_leader(hello.name, storage_in(hello.configuration, self.node))
 
@@ -216,7 +222,10 @@ class StoreReplication(ReplicationActor):
         return heard if self.now() - at <= HEARD_SECONDS else None
 
     def progress(self, applied: Point | None) -> Progress:
-        """Returns how far this node and its archivers are. `applied` is left out while no leader is known."""
+        """Returns how much of the log this node has applied and committed, and its archivers have saved.
+
+        `applied` is left out while no leader is known.
+        """
         holds = self._snapshot_manager.exports.entries.holds(self.now())
         saved_indexes = tuple(index for index, keeps_up in holds if keeps_up)
         return Progress(applied if self._core.leader_id else None, self._core.commit_index, saved_indexes)
@@ -255,7 +264,7 @@ class StoreReplication(ReplicationActor):
         for sender, message in batch:
             if type(message) is StorageRefused:
                 self.meetings.note_refusal(sender.node, message.known_storage_id)
-                # Treat the refusal as meeting a leader. A node that is alone has asked only a leader of
-                # release 0.5, whose frames carry no bootstrap label.
+                # Treat the refusal as a sign that another cluster has a leader. A node that is alone has
+                # asked only a leader of release 0.5, whose frames do not say how its cluster was created.
                 self._core.founding.meet_leader(sender.node, split_storage(f"#{message.known_storage_id}")[1])
         super().receive(batch)

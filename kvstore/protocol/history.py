@@ -25,8 +25,8 @@ PURGED_VALUE: Final = b"(purged)"
 
 # What caused a revision.
 BY_WRITE: Final = 0
-BY_EXPIRY: Final = 1  # a lease ran out, or a leader before release 0.7 ended that of a removed user
-BY_REVOKE: Final = 2  # the author ended a lease
+BY_EXPIRY: Final = 1  # a lease ran out, or a leader before release 0.7 ended a removed user's lease
+BY_REVOKE: Final = 2  # a client revoked a lease
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 _STEP: Final = INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, 0, 0, 0))[:2]
@@ -113,7 +113,7 @@ def log_body(
 
 
 def change_body(revision: int, from_key: bytes = b"") -> bytes:
-    """Asks for the rows of one revision that are known, and that the user may read.
+    """Asks for one revision's changes of keys (rows), as far as they are known and the user may read them.
 
     The result is `[OK, revision, total, more, rows, stamp or None]`. `total` counts all keys that it changed.
     """
@@ -131,15 +131,20 @@ def moment_body(path: bytes, time_ms: int) -> bytes:
 
 
 def stamps_body(versions: Iterable[tuple[bytes, int]]) -> bytes:
-    """Asks for the stamps of versions, given by key and revision: `[OK, revision, [stamp or None, …]]`."""
+    """Asks for the time and author (stamp) of versions, each given by key and revision.
+
+    The result is `[OK, revision, [stamp or None, …]]`.
+    """
     return _pack((codes.STAMPS, *chain.from_iterable(versions)))
 
 
 def kept_paths_body() -> bytes:
-    """Asks for the kept paths. The result is `[OK, revision, time at which recording began or 0, paths]`.
+    """Asks for the paths that keep a history of their own, which compaction does not free.
 
-    Each path is `[path, seconds, max_bytes, size_bytes, revisions, floor, oldest time]`. If lower bounds are
-    pending, `seconds`, `max_bytes` and the seconds until they take effect follow.
+    The result is `[OK, revision, time at which recording began or 0, paths]`.
+
+    Each path is `[path, seconds, max_bytes, size_bytes, revisions, floor, oldest time]`. If a reduction of
+    its limits is pending, the new `seconds`, `max_bytes` and the seconds until they take effect follow.
     """
     return _pack((codes.KEPT_PATHS,))
 
@@ -155,7 +160,7 @@ def would_drop_body(path: bytes, seconds: int, max_bytes: int) -> bytes:
 def from_kept(body: bytes) -> bytes:
     """Wraps an encoded short RANGE or CHILDREN, so that it can read a compacted revision.
 
-    The revision is then read from a kept path that contains the whole range.
+    The revision is then read from the separate history of a path (a kept path) that contains the whole range.
     """
     return _wrapped(body, 0, codes.FROM_KEPT)
 
@@ -190,8 +195,8 @@ def name_body(session_id: int, user: str, client: str, host: str) -> bytes:
 
 
 def age_body(from_ms: int, to_ms: int) -> bytes:
-    """Encodes the command that ages the kept paths to `to_ms`.
+    """Encodes the command that sets the expiry clock of retained history forward to `to_ms`.
 
-    It has no effect unless their age is `from_ms`.
+    It has no effect unless that clock is at `from_ms`.
     """
     return INTERNAL_BYTE + _pack((codes.AGE_KEPT, from_ms, to_ms))

@@ -31,12 +31,14 @@ class ClusterView(NamedTuple):
     overdue: Set[str]  # members that have not answered for --spare-after-seconds
     unix_seconds: int
     hold: Hold | None = None  # why this leader makes no repairs; None if it does
-    founders: tuple[str, ...] = ()  # the founders in the leader's settings
-    seeds: Set[str] = frozenset()  # those founders, or else the nodes that answer at the leader's seeds
+    founders: tuple[str, ...] = ()  # the cluster's initial members, as the leader's --founders names them
+    # The nodes that are preferred as voters: `founders`, or without those the nodes that answer at the
+    # leader's --seeds.
+    seeds: Set[str] = frozenset()
 
 
 class Step(NamedTuple):
-    event: str  # the name to log; empty if only the members' notes change
+    event: str  # the name to log; empty if only the notes stored with the members' addresses change
     detail: str
     target: Configuration
     renewed: tuple[str, ...] = ()  # members whose earlier acknowledgements the leader must forget
@@ -97,7 +99,7 @@ def _hold(view: ClusterView, hello: Hello) -> Hold | None:
     if name in now.removed:
         return Hold.REMOVED
     others = [each for each in _members_heard(view).values() if each.name == name and each is not hello]
-    if others:  # the name's owner still runs, or its last hello has not expired yet
+    if others:  # the member of this name still runs, or its last report has not expired yet
         return Hold.NAME_IN_USE if name in view.healthy else Hold.BUSY
     if view.hold is not None or hello.no_repair:
         return view.hold or Hold.OFF
@@ -130,7 +132,8 @@ def _hold(view: ClusterView, hello: Hello) -> Hold | None:
 def _is_counted(note: Note, hello: Hello) -> bool:
     """Whether this rebuild counts towards the limit of one a day.
 
-    A retired member that returns empty was scaled down, which is no sign of a bad disk.
+    A member that was retired for its long silence, and returns without data, was removed by a scale-down.
+    That is no sign of a bad disk.
     """
     return not (note.retired and hello.state is State.EMPTY)
 
@@ -144,7 +147,7 @@ def _wanted(configuration: Configuration) -> int:
 
 
 def _notes(view: ClusterView) -> dict[str, Note]:
-    """Returns the members' notes as they should be.
+    """Returns the record (note) that the configuration should store with each member's address.
 
     A member's --voters setting takes effect only when it changes, so that a restart does not undo an
     operator's command.
@@ -207,7 +210,8 @@ def _address(now: Configuration, hello: Hello, storage_id: int) -> str:
 def _returns(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
     """Yields steps that record retired members that are back, and members with a new address.
 
-    A leader does this even if it makes no repairs, so that it can reach them.
+    A retired member is a learner that stayed silent for long. A leader takes these steps even if it makes no
+    repairs, so that it can reach those members.
     """
     now = view.now
     for name, hello in sorted(_members_heard(view).items()):
@@ -269,7 +273,7 @@ def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
             elif name in lost:
                 changed[name] = note._replace(auto=1, lent=name in unfit)
             if len(now.voters) > wanted and view.seeds and name not in voters | view.seeds | unfit:
-                # Clear the founder flag, or this learner would next replace a seed as a voter.
+                # Clear the founder flag, or this learner would next take the vote of a node in `view.seeds`.
                 changed[name] = changed[name]._replace(founder=0)
         detail = f"promoted={','.join(gained) or 'none'} demoted={','.join(lost) or 'none'}"
         yield Step("votes_moved", detail, _change(now, changed, voters=voters))

@@ -21,12 +21,15 @@ from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.seeds.hello import Hello, Hold, Plan, State, hold_text, in_order, storage_in
 from kvstore.seeds.sources import SourceEnd, conflict
 
-# How long founders listen for an existing cluster. Its members call every second, and reconnect within two,
-# so every member that can reach a founder is heard in this time.
+# How long the initial members (founders) listen for an existing cluster before they create one. Such a
+# cluster's members call every second, and reconnect within two, so every member that can reach a founder is
+# heard in this time.
 LISTEN_SECONDS: Final = 4.0
-FIRST_START_SECONDS: Final = 0.5  # the listening time instead if View.is_first_start is set
-SILENT_SEED_SECONDS: Final = 15.0  # the listening time if a seed is silent; a non-founder may never start
-SELF_CALL_SECONDS: Final = 1.5  # the time in which a node learns whether a seed is its own address
+FIRST_START_SECONDS: Final = 0.5  # replaces LISTEN_SECONDS if View.is_first_start is set
+# Replaces LISTEN_SECONDS if an address in --seeds is silent. The wait must end, since a node there that is no
+# founder may never start.
+SILENT_SEED_SECONDS: Final = 15.0
+SELF_CALL_SECONDS: Final = 1.5  # the time in which a node learns whether a --seeds address is its own
 _KEY: Final = ", and have the same cluster.key or none"
 _MOUNTED: Final = ". If this node has had data, check first that its volume is mounted"
 
@@ -35,15 +38,15 @@ class View(NamedTuple):
     """Everything that the node knows, as the input of decide()."""
 
     own: Hello
-    others: Sequence[Hello] = ()  # the recent hellos of other nodes
-    # The nodes that answer at each seed; see Neighbours.at_seeds().
+    others: Sequence[Hello] = ()  # what other nodes have recently reported about themselves
+    # The names of the nodes that answer at each address in --seeds; see Neighbours.at_seeds().
     at_seeds: Mapping[str, Sequence[str]] = {}
     listened_seconds: float = 0.0
     witnesses: Mapping[str, int] = {}  # the cluster id of each node that had data when last heard
-    named: tuple[str, ...] = ()  # the founders in the settings
-    asked: tuple[str, ...] = ()  # the founders of a `cluster init` at this node
-    is_list: bool = False  # each seed is known to be exactly one host
-    new_id: int = 0  # a random cluster id, in case this node proposes a plan
+    named: tuple[str, ...] = ()  # the initial members that this node's --founders names
+    asked: tuple[str, ...] = ()  # the initial members that a `cluster init` at this node has named
+    is_list: bool = False  # each address in --seeds is known to be exactly one host
+    new_id: int = 0  # a random cluster id, in case this node proposes a new cluster
     # The cluster whose data this process had before its data directory changed, as by an unmount. 0 if none.
     served: int = 0
     may_found: bool = True
@@ -66,7 +69,7 @@ class Promise(NamedTuple):
 
 class Found(NamedTuple):
     cluster_id: int
-    members: dict[str, str]  # the address of each member
+    members: dict[str, str]  # the peer address of each initial member, by name
 
 
 class Join(NamedTuple):
@@ -77,9 +80,10 @@ class Join(NamedTuple):
 
 
 class Redraw(NamedTuple):
-    """Draw a new storage id.
+    """Choose a new random id for the data directory (the storage id).
 
-    The offered id was already used, as happens if the node's pending identity comes from a copy of a volume.
+    The cluster already knows the id with which this node asked to join. That happens if the node has read the
+    id from a copy of a volume.
     """
 
 
@@ -114,8 +118,8 @@ def why_not_ask(view: View) -> Wait | None:
         return Wait(view.lacks_room)
     if own.state is not State.EMPTY or len(view.at_seeds) != 1:
         return None
-    # A node whose only seed is itself is meant to be a cluster of its own, unless it was the sole founder of
-    # the cluster that calls it.
+    # A node whose --seeds names only itself is meant to be a cluster of its own, unless it was the only
+    # initial member of the cluster that contacts it.
     addresses = max(leaders, key=lambda hello: hello.committed_index).configuration.addresses
     if {name for name, address in addresses.items() if note_of(address).founder} == {own.name}:
         return None
@@ -132,7 +136,7 @@ def why_not_ask(view: View) -> Wait | None:
 
 
 def admission(own: Hello, others: Sequence[Hello]) -> Wait | Join | Redraw | None:
-    """Decides from the leader's hello whether this node may join.
+    """Decides from what the leader reports (its Hello) whether this node may join.
 
     Returns None if there is no leader to ask.
     """
@@ -186,7 +190,7 @@ def decide(view: View) -> Decision:
 
 
 def founders_of(view: View) -> tuple[str, ...] | Wait:
-    """Returns the founders' names, sorted, or the reason why they are not known yet."""
+    """Returns the sorted names of the initial members, or the reason why they are not known yet."""
     if view.named:
         return view.named
     asked = [hello.founders for hello in view.others if hello.is_init] + ([view.asked] if view.asked else [])
@@ -219,7 +223,7 @@ def _hosts_of_seeds(view: View) -> tuple[str, ...] | Wait:
 
 
 def _founded(view: View, plan: Plan, clusters: set[int]) -> Join | None:
-    """Returns a Join for a founder once the first founder has created the planned cluster, else None."""
+    """Returns a Join for this initial member once the cluster of `plan` has been created, else None."""
     own = view.own
     made = [hello for hello in view.others if hello.cluster_id == plan.cluster_id and hello.committed]
     if not made or (clusters != {plan.cluster_id} and not any(hello.leads for hello in made)):
@@ -245,7 +249,7 @@ def _unreadable(view: View) -> str:
 
 
 def _can_elect(view: View, cluster_id: int) -> bool:
-    """Whether a majority of the voters runs on its data, or is about to take its place as a founder."""
+    """Whether a majority of the voters run, each on its own data or as an initial member about to join."""
     heard = (view.own, *view.others)
     told = [hello for hello in heard if hello.cluster_id == cluster_id and hello.committed]
     if not told:
@@ -287,7 +291,10 @@ def _beside_data(view: View, clusters: set[int]) -> str:
 
 
 def _all_founders(view: View, founders: tuple[str, ...]) -> list[Hello] | Wait:
-    """Returns the hellos of all founders, the proposer's first, or the reason to wait."""
+    """Returns the reports of all initial members, or the reason to wait.
+
+    The first report is from the node that proposes the new cluster.
+    """
     name = view.own.name
     heard = [hello for hello in (view.own, *view.others) if hello.name in founders]
     names = [hello.name for hello in heard]
@@ -323,7 +330,7 @@ def _agree(view: View, heard: list[Hello]) -> Decision:
     plan = first.promise
     is_current = plan is not None and (plan.names, plan.storage_ids) == (names, storage_ids)
     if first is own and not (plan and is_current and all((each.promise or plan) <= plan for each in heard)):
-        # A peer may send the maximum, hence min() below.
+        # A peer may report MAX_INTEGER as its round, so the next round is capped below.
         last_round = max(each.promised_round for each in heard)
         plan = Plan(min(last_round + 1, MAX_INTEGER), view.new_id, names, storage_ids)
     elif plan is None or not is_current:
@@ -350,7 +357,7 @@ def _for_sources(view: View, names: tuple[str, ...]) -> Wait | None:
 
 
 def _promise(own: Hello, plan: Plan) -> Promise | Wait:
-    """Promises `plan`, unless an earlier promise forbids it.
+    """Agrees to the new cluster of `plan`, unless this node's promise to an earlier plan forbids it.
 
     The earlier plan may have been carried out without this node hearing of it. So the node abandons that plan
     only if its cluster cannot have had a leader.

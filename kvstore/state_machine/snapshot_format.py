@@ -34,9 +34,9 @@ A store that records times and authors writes version 7. Its header has one more
 the last revision without a stamp. The cluster version is 0 if it is below 3, and then no array of
 limits and quotas follows. The items that `history/snapshot_items.py` describes come after the sessions.
 
-A store of cluster version 4 writes version 8. It differs from version 7 only in these two numbers, and in its
-last item. The header's fingerprint covers what version 7 has, and the last item has the fingerprint of the
-whole state.
+A store of cluster version 4 writes version 8. It differs from version 7 only in the header's format version
+and cluster version, and in its last item. The header's fingerprint covers what version 7 has, and the last
+item has the fingerprint of the whole state.
 
 A store of cluster version 5 writes version 9. Right after the header, it has one item for each session, in
 their order: `[[sequence, checksum of the command], …]`. All the rest is as in version 8, so a node can make
@@ -75,7 +75,7 @@ BATCH_LEASES: Final = 1024  # leases in one slice
 BATCH_USERS: Final = 128
 
 SessionState = tuple[int, bytes, bytes, int, Sequence[tuple[int, bytes]], int]
-"""(session id, nonce, result of the opening, floor, the remembered results by sequence, owner)"""
+"""(session id, nonce, result of the opening, lowest remembered sequence, results by sequence, user number)"""
 
 Checksums = Sequence[tuple[int, int]]
 """(sequence, checksum) of each command whose result a session remembers."""
@@ -323,7 +323,7 @@ class StateReader:
             raise CorruptState("something follows the last session")
 
     def _with_owner(self, item: Any) -> Any:
-        """Appends the owner 0 to a lease or session from a snapshot without users, which stores no owners."""
+        """Appends the user number 0 to a lease or session, if the snapshot has no users."""
         assert self._header is not None, "a header has come"
         return item if self._header.users_revision else (*item, 0)
 

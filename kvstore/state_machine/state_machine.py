@@ -83,7 +83,7 @@ from raft.state_machine import BaseStateMachine, LongAnswer
 UNASKED_PUTS: Final = 64  # puts between two calls of is_time_up(); fewer with many watchers
 UNASKED_BYTES: Final = 256 << 10  # bytes of requests, results and old values between two such calls
 _KEY_BYTES: Final = UNASKED_BYTES // UNASKED_PUTS  # the cost of a put or a key lookup, in bytes
-FEW_WATCHES: Final = 4  # notifying this many watches of a key costs as much as a put
+FEW_WATCHES: Final = 4  # notifying this many watchers about one changed key costs as much as a put
 MAX_RESULTS_BYTES: Final = 4 << 20  # apply_some() stops once its results have reached this size
 
 _NEED_HISTORY: Final = frozenset(code for code, row in WRITES.items() if row.needs_history)
@@ -128,7 +128,10 @@ class StoreMachine(BaseStateMachine):
         max_scanned_versions: int = MAX_SCANNED_VERSIONS,
         now_ms: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`now_ms` is the cluster's clock. Only reads use it, to refuse a time; no command depends on it."""
+        """`now_ms` is the cluster's clock. No command depends on it.
+
+        Only reads of a past moment use it, to refuse the time that they ask for.
+        """
         self.watch_hub = watch_hub
         self.applied_index = 0  # every entry up to here was applied, once
         self.other_commands = 0  # counts commands other than puts; each may create very many objects
@@ -167,7 +170,7 @@ class StoreMachine(BaseStateMachine):
         self._tag = b""  # the user tag of the last tagged command
 
     def _all_commands(self) -> dict[int, Callable[[list[Any]], bytes]]:
-        # These get only the arguments that their rows in `operations.py` name.
+        # These handlers get only the arguments that their rows in `operations.py` name.
         simple: dict[int, Callable[..., bytes]] = {
             protocol.CONFIRM_USERS: lambda: self.history.descent.confirm_users(self._store.revision),
             protocol.SET_QUOTA: lambda *given: set_quota(self._store, *given),
@@ -189,7 +192,8 @@ class StoreMachine(BaseStateMachine):
             protocol.COMPACT: self._compact,
             TXN: self._transact,
             protocol.RAISE_REVISION: self._raise_revision,
-            RAISE_RESTORED: lambda _: MALFORMED,  # no restore awaits it; older releases answer the same
+            # Valid only right after a restore; older releases answer the same.
+            RAISE_RESTORED: lambda _: MALFORMED,
             protocol.CHANGE_USER: self._change_user,
             **dict.fromkeys((protocol.SWITCH_RULES, RAISE_VERSION), self._raise_version),
             **dict.fromkeys((*_OF_TIME, protocol.NAME_SESSION, protocol.AGE_KEPT), self._tell_history),
@@ -213,7 +217,8 @@ class StoreMachine(BaseStateMachine):
     def _highest_offset(self, clusters: Iterable[Identity]) -> int:
         """Returns the highest id offset of this cluster and of `clusters`.
 
-        A cluster's origin reveals its offset, even if this state is older than that cluster.
+        The id offset is what a restored cluster adds to log indexes to make lease and session ids. A
+        cluster's `origin` reveals its offset, even if this state is older than that cluster.
         """
         # If no start time is recorded here, a later cluster may have one, so assume the latest possible time.
         began_ms = self.history.stamps.began_ms or LATEST_MICROSECONDS // 1000
@@ -221,7 +226,7 @@ class StoreMachine(BaseStateMachine):
 
     @property
     def origin(self) -> int:
-        """Tells apart clusters with the same id: when this cluster began to record, plus its id offset."""
+        """Tells apart clusters with the same id: when this one began to record times, plus its id offset."""
         return (began_ms := self.history.stamps.began_ms) and began_ms + self.numbering.id_offset
 
     @property
@@ -283,7 +288,7 @@ class StoreMachine(BaseStateMachine):
                 self.history.sign(self._store.revision, b"", 0)
                 return [*results, _pack((OK, self._store.revision))]
             if not isinstance(command, bytes) and command[OPERATION] in (*_OF_TIME, RAISE_VERSION):
-                self._apply_one(index, body)  # applied anyway, since the leader will not send them again
+                self._apply_one(index, body)  # apply these anyway: the leader will not propose them again
             results.append(None if body is None else NOT_RAISED_YET)
         return results
 
@@ -482,7 +487,7 @@ class StoreMachine(BaseStateMachine):
         return result
 
     def _tell_watchers(self) -> None:
-        """Notifies the watch hub and the kept paths of all new changes.
+        """Passes all new changes to the watch hub, and to the paths that keep a history of their own.
 
         This is part of apply(), so that no read sees a revision before the history and the streams have it.
         """
@@ -540,7 +545,7 @@ class StoreMachine(BaseStateMachine):
         return _pack((OK, store.revision))
 
     def _raise_revision(self, command: list[Any]) -> bytes:
-        """Raises the revision to `revision`, for a store that replaces another one. Drops the history.
+        """Advances the revision to the command's, for a store that replaces another one. Drops the history.
 
         Watchers learn that they missed events, and find that the history is compacted.
         """
@@ -563,9 +568,10 @@ class StoreMachine(BaseStateMachine):
         return _pack((OK, self._store.revision, number, int(is_new)))
 
     def _change_session(self, command: list[Any]) -> bytes:
-        """Opens or closes a session. A retry needs no remembered result.
+        """Opens or closes a session. Unlike other commands, these are not deduplicated by sequence number.
 
-        An open session keeps the result of its opening, and a retried close finds the session closed.
+        A retry is safe anyway. A repeated open finds the session by its nonce and gets the first result, and
+        a repeated close finds the session closed.
         """
         if command[OPERATION] == protocol.OPEN_SESSION:
             session_id, owner = self._leases.index + self.numbering.id_offset, self._leases.owner
@@ -580,7 +586,7 @@ class StoreMachine(BaseStateMachine):
         return len(self._store.leased_keys(lease))
 
     def counts_left(self) -> int:
-        """Returns how many commands it takes to count the keys of new quotas. Used by Chores."""
+        """Returns how many more COUNT_QUOTAS commands it takes to count the keys under new quotas."""
         return counts_left(self._store)
 
     def kept_history(self) -> KeptHistory:
@@ -677,7 +683,7 @@ class StoreMachine(BaseStateMachine):
         self.watch_hub.restart(state.store.revision)
 
     def adopt_version_4(self, time_ms: int) -> None:
-        """Raises a backup's cluster version to 4, which the members of any new cluster support."""
+        """Upgrades a backup's cluster version to 4, which the members of any new cluster support."""
         self._raise_version([0, 0, 0, RAISE_VERSION, 4, time_ms])
 
     def replace_clusters(self, replaced: Iterable[Identity]) -> None:
@@ -687,7 +693,7 @@ class StoreMachine(BaseStateMachine):
             self._number(self.numbering._replace(id_offset=self._highest_offset(replaced)))
 
     def await_raise(self, replaced: Iterable[Identity] = ()) -> None:
-        """Makes a backup's state await a new cluster's revision bump.
+        """Makes a backup's state refuse requests until the restored cluster has bumped its revision.
 
         Drops the history, as the bump would.
         """

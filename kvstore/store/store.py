@@ -55,7 +55,8 @@ class Store:
         self.compact_revision = 0  # the oldest revision that is kept; 0: nothing was compacted yet
         self.history = History()  # a change for each revision from oldest_revision on
         self.joined = 0  # counts the versions made by deletes and by multi-key revisions, since the start
-        self.outdated = 0  # counts the records that those revisions replaced or deleted, less one for each
+        # Counts the records that deletes and multi-key revisions replaced or deleted, less one per revision.
+        self.outdated = 0
         self.deleted = 0  # counts the deleted keys, since the start
         self.is_sweeping = False  # compacted versions still take memory
         self._records: dict[bytes, KeyValue] = {}  # the current record of each key
@@ -64,7 +65,7 @@ class Store:
         self._versions = OlderVersions(self._records)
         self._older = self._versions.older
         self._changes = self.history.changes
-        self.taken_revision = FIRST_REVISION  # watchers no longer need the changes up to here
+        self.taken_revision = FIRST_REVISION  # the changes up to here were handed to the watch hub
         self.data_bytes = 0  # the size of the keys and values of the current records
         self.quotas = Quotas()  # told of each change; the state machine refuses what exceeds them
         self._checksum = 0  # sum of record_sum over the current records
@@ -86,7 +87,8 @@ class Store:
         """Puts each key, with value and lease, in a revision of its own. Returns what the last put replaced.
 
         No other code puts a key, and the service has no hotter path. So the totals of the store are written
-        once for all puts, and the sums of small values are computed here: a call for each would cost 3 %.
+        once for all puts, and the checksums of small values are computed inline, because a function call for
+        each would cost 3 %.
         """
         records, older, changes = self._records, self._older, self._changes
         revision, checksum, data_bytes, older_bytes = self.revision, self._checksum, self.data_bytes, 0
@@ -443,9 +445,10 @@ class Store:
         return versions.count, versions.size_bytes - VERSION_OVERHEAD_BYTES * versions.count
 
     def sweep(self, limit: int) -> bool:
-        """Frees about `limit` compacted versions at most, and none that a frozen view may still read.
+        """Frees up to about `limit` compacted versions, except those that a frozen view may still read.
 
-        Returns whether more are left, and no reader holds any of them back.
+        Returns True if the caller should call again now. Returns False if all are freed, and also while a
+        frozen view or the watch hub still needs some of them.
         """
         goal = min((reader.compact_revision for reader in self._readers), default=self.compact_revision)
         goal = min(goal, self.compact_revision, self.taken_revision)
@@ -455,7 +458,7 @@ class Store:
     # -- the store as a whole --------------------------------------------------------------------------
 
     def frozen(self) -> FrozenView:
-        """Returns all kept versions as of this call, in key order. They may be read later, in slices."""
+        """Returns a view of all uncompacted versions as of now, to be read later in slices, in key order."""
         reader = FrozenView(self._keys, self._versions, self.revision, self.compact_revision, self._checksum)
         self._readers.add(reader)
         return reader
@@ -486,9 +489,10 @@ class Store:
         changes: list[Change],
         sums: tuple[int, int, LargeSums],
     ) -> Store:
-        """Makes a store of the parts that a StoreBuilder has made. `changes` end with the current revision.
+        """Makes a store of the parts that a StoreBuilder has made. `changes` end at the current revision.
 
-        `sums` belong to `records`: the checksum, the bytes of keys and values, and the sums of large values.
+        `sums` has three things computed from `records`: their checksum, the size of their keys and values in
+        bytes, and the cached checksum of each large value.
         """
         store = cls()
         store.revision, store.compact_revision = revisions

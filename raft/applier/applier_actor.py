@@ -78,7 +78,9 @@ WATCH_PORT = "watch"
 # reads is deferred. Such tickets take turns, and are answered in pieces.
 MAX_READS_AT_ONCE = 512
 FEW_READS = 16
-TICK_SECONDS = 0.25  # between two rounds of watch heartbeats, housekeeping, fingerprint reports and tidying
+# The interval of _tick(), which sends watch heartbeats and fingerprints, proposes the machine's own commands,
+# and lets the machine clean up.
+TICK_SECONDS = 0.25
 TIDY_PAUSE_SECONDS = 0.005  # the pause between cleanup steps while the machine has more to clean up
 
 
@@ -104,8 +106,8 @@ class ApplierActor(Actor):
         """Creates the applier for `machine`.
 
         `applied_index` is the index of the snapshot that the machine was restored from, or 0 for a new
-        machine. While the `fence` is up, the machine is not used, and need not have been restored. The work
-        of a turn is limited to a fraction of the heartbeat interval.
+        machine. While the `fence` is up, which marks this node's state as wrong, the machine is not used, and
+        need not have been restored. The work of a turn is limited to a fraction of the heartbeat interval.
         """
         super().__init__()
         self._machine = machine
@@ -113,14 +115,15 @@ class ApplierActor(Actor):
         self._announces = announcer is not None
         self._housekeeping = Housekeeping(housekeeper)
         self._tidy_machine = overridden(machine, BaseStateMachine.tidy)
-        self._tidy_at = inf  # when to continue the machine's cleanup, if before the next tick
+        self._tidy_at = inf  # when to continue the machine's cleanup, if before the next _tick()
         self._size = overridden(machine, BaseStateMachine.size_bytes)
         self._told_size = StateSize(0)  # the size last reported to the gateway
         self._told_suspects: list[str] = []  # the members with a different state, as last reported
         self._state_check = StateCheck(
             machine, fence if fence is not None else MemoryFence(), check_every=check_every
         )
-        # All entries up to here are in the machine, or were dropped because of the fence. Never falls.
+        # All entries up to here are in the machine, or were dropped because the state proved wrong. Never
+        # decreases.
         self.applied_index = applied_index
         self._queue = ApplyQueue()
         self._share = Share(heartbeat_interval_seconds, self.now)
@@ -146,7 +149,7 @@ class ApplierActor(Actor):
         self._has_answered = self._has_given_way = False
         self._refused_tickets: list[int] = []  # reads to refuse as overloaded at the end of this turn
         self._ticks = False
-        self._tick_at = 0.0  # when the next tick is due; the deadline may be earlier
+        self._tick_at = 0.0  # when the periodic _tick() is due; other work may wake the actor earlier
         self._results: list[tuple[int, int, int, bytes]] = []
         self._handlers = self._all_handlers()
 
@@ -201,7 +204,7 @@ class ApplierActor(Actor):
         has_more = self._tidy()
         self._tidy_at = self.now() + TIDY_PAUSE_SECONDS if has_more else inf
 
-    # A subclass may extend these four calls of the machine.
+    # The next four methods wrap calls of the machine, so that a subclass can extend them.
 
     def _tidy(self) -> bool:
         return self._tidy_machine is not None and bool(self._tidy_machine())
@@ -220,7 +223,7 @@ class ApplierActor(Actor):
         return self._has_reads_left or bool(self._queue.waiting)
 
     def on_turn_end(self) -> None:
-        """Continue at once while entries wait or queries are unfinished; otherwise wait for the next tick."""
+        """Sets when the actor runs next: at once if work is left, and otherwise when a timer is due."""
         self._has_answered = False
         if self._long_queries or self._has_left():
             self.set_deadline(self.now())
@@ -229,7 +232,7 @@ class ApplierActor(Actor):
 
     def _keep_house(self, now: float) -> None:
         if bodies := self._housekeeping.due(now):
-            # No tickets, since no client awaits the results.
+            # The lists of tickets (client requests) are empty, since no client awaits the results.
             self.send_local("replication", Propose([], [], bodies))
 
     def _tick(self) -> None:
@@ -263,7 +266,8 @@ class ApplierActor(Actor):
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         """Handle all messages, and then apply the committed entries, which may take the rest of the turn.
 
-        If earlier turns left work, new entries queue behind it. on_deadline(), which is due, handles both.
+        If earlier turns left work, new entries queue behind it. on_deadline() is then due, and handles the
+        old work and the new entries.
         """
         waiting = self._queue.waiting
         is_behind = self._has_reads_left or bool(waiting)
@@ -410,7 +414,7 @@ class ApplierActor(Actor):
         self._share.result_bytes += sum(len(part[3]) for part in parts)
 
     def _put_off_bulk(self, read: LocalRead | ReadReady, now: float) -> LocalRead:
-        """Defers the tickets with many reads to the long queries. Returns the reads to answer at once."""
+        """Queues each client frame (ticket) with many reads, to be answered in pieces. Returns the rest."""
         tickets, counts, bodies, owners = [], [], [], []
         for ticket, count, end, owner in zip(read.tickets, read.counts, accumulate(read.counts), read.owners):
             own = read.bodies[end - count : end]
@@ -422,7 +426,10 @@ class ApplierActor(Actor):
         return LocalRead(tickets, counts, bodies, owners)
 
     def _continue_long_queries(self) -> None:
-        """Continue long queries. Answers are sent before refusals, which cover the rest of a ticket."""
+        """Continue the queries that take several turns.
+
+        Answers are sent before refusals, because a refusal covers all unanswered reads of a client frame.
+        """
         slices, overdue = self._long_queries.work(self.now)
         if slices:
             self.hand_over("gateway", Applied(slices))
@@ -466,7 +473,8 @@ class ApplierActor(Actor):
     def _fence_forgetful(self, message: LogForgotten) -> None:
         """Fence the node because it has lost log entries, even if it is fenced already.
 
-        The new mark matters: a node with a wrong state may still vote, but a node without its log may not.
+        The new reason must be stored: a node with a wrong state may still vote, but a node without its log
+        may not.
         """
         self._put_up_fence(mark_of(message.forgotten))
 
@@ -474,9 +482,9 @@ class ApplierActor(Actor):
         self._put_up_fence(FenceMark(*message.dispute, has_forgotten=True))
 
     def _put_up_fence(self, mark: FenceMark) -> None:
-        """Fence the node, and drop this turn's results.
+        """Take the node out of service (fence it), and drop this turn's results.
 
-        The mark is stored first, so it survives a restart.
+        `mark` has the reason. It is stored first, so that the node stays fenced after a restart.
         """
         self._state_check.fence.put_up(mark)
         self._retire(mark)

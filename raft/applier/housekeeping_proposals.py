@@ -32,7 +32,8 @@ class Housekeeping:
         self.note_arrivals: Callable[[Sequence[Moment]], None] = (
             self._timekeeper.was_applied if self._timekeeper is not None else lambda arrivals: None
         )
-        self._proposed: dict[bytes, float] = {}  # proposal times of the last REPEAT_SECONDS, oldest first
+        # When each command of the last REPEAT_SECONDS was proposed, oldest first.
+        self._proposed: dict[bytes, float] = {}
 
     @property
     def is_wanted(self) -> bool:
@@ -51,7 +52,7 @@ class Housekeeping:
         self._leads_from = last_index if is_leader else None
 
     def due_at(self) -> float:
-        """Returns when to call due() next, if that is before the next tick."""
+        """Returns when the machine wants due() to be called, apart from the periodic calls; inf if never."""
         at = self._timekeeper.due_at() if self._timekeeper is not None and self._is_up_to_it() else None
         return inf if at is None else at
 

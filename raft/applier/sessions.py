@@ -20,8 +20,8 @@ from raft.envelope import BARE, FORMAT, HEAD, MARK
 from raft.state_machine import Restorer
 
 MAX_SESSIONS: Final = 128  # part of the format: it decides which commands are applied
-# Answers are kept only for a sender that installs a snapshot instead of applying its own commands, and so
-# cannot compute them.
+# The most bytes of answers that a session keeps. They are needed only by a sender that installs a snapshot
+# instead of applying its own commands, and so cannot compute their answers.
 MAX_ANSWER_BYTES: Final = 1 << 20
 ANSWER_OVERHEAD_BYTES: Final = 64
 _SNAPSHOT_HEAD: Final = struct.Struct(">8sBI")  # mark, format, size of the sessions
@@ -54,7 +54,8 @@ class Sessions:
     def __init__(self, version: int) -> None:
         self.version = version
         self.by_id: dict[Index, Session] = {}
-        # Commands that were let through and are not applied yet: session, number, oldest unanswered number.
+        # By log index, the commands that unwrap() has accepted and that are not applied yet: their session,
+        # their number, and the oldest number whose answer the sender still awaits.
         self.senders: dict[Index, tuple[Session, int, int]] = {}
         self._seen_version = 0
 
@@ -79,7 +80,7 @@ class Sessions:
             return None
         session = self.by_id.get(session_id)
         if session is None or not before <= session.last < number:
-            return None  # unknown session, a duplicate, or out of order and sent again later
+            return None  # an unknown session, a duplicate, or too early (the sender will repeat it)
         session.last, session.used_index = number, index
         self.senders[index] = session, number, oldest
         return body[HEAD.size :]

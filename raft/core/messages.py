@@ -86,7 +86,9 @@ class BeyondLog:
 class Heartbeat:
     term: Term
     commit_index: Index  # never beyond what the receiver has acknowledged to this leader in this term
-    round: int  # the leader's last read round; an answer confirms the reads that arrived before it
+    # The number of the leader's last round of heartbeats for reads. A quorum's answers confirm the reads that
+    # arrived before that round began.
+    round: int
 
 
 @dataclass(slots=True)

@@ -1,7 +1,7 @@
 """Snapshots in a core: the newest one, when the next one is due, and how far the log may be compacted.
 
-May know the core. This file does no I/O: the owner of the core takes, stores, sends and restores them, and
-then reports back.
+May know the core. This file does no I/O: the replication actor takes, stores, sends and restores the
+snapshots, and then reports back.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ SNAPSHOT_BYTES_PER_LOG_BYTE_AT_LOW_LOAD = 8  # under low write load, when a snap
 # Large entries replay almost as fast as a snapshot of their size restores. So under load the log must also be
 # as large as the snapshot, with this many extra bytes counted for each entry.
 ENTRY_COST_BYTES = 1024
-TAIL_SHARE = 4  # trailing entries may use 1/TAIL_SHARE of max_log_bytes, since entries may be large
+# The entries that stay although a snapshot covers them (trailing entries) may use 1/TAIL_SHARE of
+# max_log_bytes, since entries may be large.
+TAIL_SHARE = 4
 FREE_BYTES_PER_SNAPSHOT_BYTE = 3  # the free disk space needed to let the log exceed max_log_bytes
 
 
@@ -62,7 +64,7 @@ class Snapshots:
     def __init__(self, core: Core, newest: SnapshotMeta | None, replay_end: Index) -> None:
         self._core = core
         self.newest = newest  # the newest snapshot that is durable here
-        self.index: Index = 0 if newest is None else newest.index  # the last entry that this snapshot covers
+        self.index: Index = 0 if newest is None else newest.index  # the last entry that `newest` covers
         self.replay_end = replay_end  # the commit index at the start; entries up to here are a replay
         # Older snapshots whose next entries are in the log, oldest first: (index, bytes of log up to the next
         # snapshot).
@@ -75,7 +77,8 @@ class Snapshots:
         self.receiver = SnapshotReceiver(core)
         self.is_restoring = False  # the state machine does not hold the installed snapshot yet
         self.is_applier_behind = False  # the state machine has enough to apply for now
-        self.holds_back = False  # committed entries are withheld, because of either flag above
+        # True while committed entries are withheld, because is_restoring or is_applier_behind is set.
+        self.holds_back = False
         # The disk is nearly full: no entries are kept only because a peer might need them later.
         self.is_short_of_room = False
         self.purge_index: Index = 0  # an operator wants the log up to here removed, without trailing entries
@@ -86,7 +89,7 @@ class Snapshots:
         self._received: list[ReceivedChunk] = []
         self._installed: SnapshotMeta | None = None
         self._chunks: list[tuple[NodeId, InstallSnapshot]] = []
-        self.has_work = False  # whether any of these three has something
+        self.has_work = False  # whether _received, _installed or _chunks has something
 
     @property
     def awaits_installation(self) -> bool:
@@ -162,8 +165,8 @@ class Snapshots:
     def _most_log_bytes(self) -> int:
         """The log size at which a snapshot is due in any case.
 
-        If the disk lets the log grow with the state, that is when a snapshot frees as much space as it
-        writes.
+        That is max_log_bytes, unless the disk has room to let the log grow with the state. Then it is at
+        least the size at which a snapshot frees as much space as it writes.
         """
         config, size_bytes = self._core.config, self._newest_bytes()
         if not self._has_room_for(size_bytes):
@@ -188,13 +191,13 @@ class Snapshots:
         self._begun = (self._core.delivered_index, self.log_bytes)
 
     def bytes_since_begun(self) -> int:
-        """How many bytes of log were handed out since the current snapshot was begun."""
+        """How many bytes of log were handed to the applier since the current snapshot was begun."""
         return self.log_bytes - self._begun[1]
 
     def note_taken(self, meta: SnapshotMeta) -> None:
         """A snapshot of this node's own state is durable.
 
-        The entries that were handed out while it was written count for the next one.
+        The entries that were handed to the applier while it was written count for the next one.
         """
         assert self.index < meta.index <= self._core.delivered_index, f"{meta} after one at {self.index}"
         index, log_bytes = self._begun
@@ -238,10 +241,10 @@ class Snapshots:
         with the help of a snapshot, up to max_log_bytes stay. Otherwise it might need another snapshot at
         once.
 
-        `readers`, such as archivers, are pairs: the index after which one needs the log, and whether it keeps
-        up. The same amount stays for them. A reader that keeps up always holds the log, because it may get
-        its next entries from another node and then need those that are left here. Any other reader holds
-        nothing if it needs more than that amount, or would delay a purge.
+        `readers`, such as archivers, are pairs: the index after which the reader needs the log, and whether
+        it keeps up. As much log stays for them as for a peer that catches up. A reader that keeps up always
+        holds the log, because it may get its next entries from another node and then need those that are left
+        here. Any other reader holds nothing if it needs more than that amount, or would delay a purge.
         """
         wanted = self.index if self.is_short_of_room else self._tail_index()
         wanted = max(wanted, min(self.purge_index, self.index))
@@ -281,7 +284,7 @@ class Snapshots:
         return oldest
 
     def note_compacted(self) -> None:
-        """Forget the older snapshots from before the log, except the last one before its first entry."""
+        """Forget the older snapshots whose next entries are compacted away, except the last of those."""
         older, first = self._older, self._core.log.snapshot_index
         while older and (older[1][0] if len(older) > 1 else self.index) <= first:
             older.popleft()

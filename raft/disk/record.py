@@ -140,7 +140,7 @@ class RecordWriter:
 
 
 def read_header(data: bytes, at: int, seed: int) -> Header | None:
-    """Return the header at this place, None if there is no intact one."""
+    """Return the header at offset `at`, or None if it is not intact. `seed` starts its checksum."""
     if at + HEADER_BYTES > len(data) or data[at + HEADER_BYTES - 1] != MARK:
         return None
     header = Header._make(_HEADER.unpack_from(data, at))

@@ -59,13 +59,14 @@ _ENTRIES, _HARD_STATE = int(RecordType.ENTRIES), int(RecordType.HARD_STATE)
 # The first segment is preallocated with this many zeros. Each segment is up to twice as long as the one
 # before.
 FIRST_FILL_BYTES = 1 << 20
-# A snapshot continues only while this many slices of disk space are free, since one turn may write several.
+# Writing a snapshot continues only while the disk has this many times `_slice_bytes` free, since one turn may
+# write several slices of the snapshot.
 DRAFT_ROOM_SLICES = 8
 PAGE_BYTES = 4096
 
 
 class WriteAheadLog(BaseStorage):
-    """The storage of one node, in a directory of its own. Owned by the owner of the core.
+    """The storage of one node, in a directory of its own. Owned by the replication actor.
 
     Call load() first, and once. After a StorageFailed only close() works.
     """
@@ -83,7 +84,8 @@ class WriteAheadLog(BaseStorage):
         """Creates the log object, without reading the directory's data.
 
         With `drops_bodies`, load() leaves the bodies of older commands on disk for read_entries(), and may
-        leave the check of a large snapshot to read_snapshot(). `check_owner` may raise DirectoryChanged.
+        leave the check of a large snapshot to read_snapshot(). `check_owner` is called at each check of the
+        space, and raises DirectoryChanged if the node's data directory was replaced.
         """
         assert 0 < segment_bytes <= MAX_SEGMENT_BYTES, f"segments of {segment_bytes} bytes"
         self._directory = directory
@@ -105,7 +107,7 @@ class WriteAheadLog(BaseStorage):
         self._path = directory
         self._sequence = 0
         # Offsets in this segment:
-        self._start = 0  # where this object began to write
+        self._start = 0  # the segment's end when it was loaded or begun
         self._capacity = 0  # the end of the preallocated zeros
         self._check_room_at = 0  # a record that ends before this fits without a check
         self._fill_at = 0  # once writes reach this, more of the next segment is preallocated
@@ -249,7 +251,7 @@ class WriteAheadLog(BaseStorage):
         The next segment is filled with zeros at the rate at which the current one is used, so it is ready in
         time.
         """
-        writer = self._flush()  # everything is synced already, so this only notes the end
+        writer = self._flush()  # everything is synced already, so this only records where the log ends
         if writer.end < self._fill_at:
             return
         room = max(1, self._capacity - self._start)
@@ -274,8 +276,8 @@ class WriteAheadLog(BaseStorage):
     def check_draft_room(self) -> None:
         """Discard the unfinished snapshot and raise DiskFull if it would take the last room of the disk.
 
-        The log has its reserve, but other programs may write to this disk. A snapshot that will free more
-        room than it takes is allowed to continue.
+        The log has space reserved for it, but other programs may write to this disk. A snapshot that will
+        free more room than it takes is allowed to continue.
         """
         if self._preallocation.is_yielding:
             return
@@ -313,7 +315,7 @@ class WriteAheadLog(BaseStorage):
         try:
             yield
         except DirectoryChanged:
-            self.abandon()  # open files would keep a volume busy
+            self.abandon()  # open files would keep the volume from being unmounted
             raise
 
     def check_space(self) -> Space:
@@ -344,7 +346,7 @@ class WriteAheadLog(BaseStorage):
     def end_segment(self) -> Index | None:
         free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
         if not self._preallocation.has_room(free_bytes):
-            return None  # a new segment would use up the reserve, which is kept for entries
+            return None  # a new segment would use up the disk space that is reserved for entries
         self._switch(0)
         # An earlier segment may have begun with entries that a later leader has replaced by fewer.
         return max(first_index for _, first_index in self._segments) - 1
@@ -390,7 +392,10 @@ class WriteAheadLog(BaseStorage):
         self._snapshots.drop_skipped()
 
     def _release_copies(self) -> None:
-        """Delete the copies of unfinished writes whose segments are gone, or they would fill the disk."""
+        """Delete the copies that recovery saved of unfinished writes, once their segments are gone.
+
+        Otherwise they would fill the disk.
+        """
         disk, directory = self._disk, self._directory
         for name in disk.call(directory, disk.files.list_directory, directory):
             if name.endswith(BROKEN_SUFFIX):
@@ -465,7 +470,7 @@ class WriteAheadLog(BaseStorage):
         return writer
 
     def _flush(self) -> SegmentWriter:
-        """Make everything appended durable, note the durable end, and return the writer."""
+        """Make everything appended durable, record where the log now ends, and return the writer."""
         if self._pending:
             self.sync()
         writer = self._writer

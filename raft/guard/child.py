@@ -17,7 +17,7 @@ from typing import Final, NoReturn
 
 from raft.core.errors import Unstorable
 
-SILENCE_SECONDS: Final = 20  # the timeout for a child; a step takes 1 ms, but the machine may be busy
+SILENCE_SECONDS: Final = 20  # how long a child may send nothing; a piece takes 1 ms, but the host may be busy
 PIPE_BYTES: Final = 1 << 20
 _FRAME: Final = struct.Struct(">BQ")
 _DATA, _END, _UNSTORABLE, _FAILED = range(4)

@@ -18,8 +18,8 @@ class Doubt:
     """Collects what the peers say about one command that ran out of memory or stack here.
 
     Owned by one applier, which applies and answers nothing until the doubt is settled. `is_replay` says that
-    the command was already in the log at the start. Such a failure is accepted unchecked if no voter's record
-    still covers the command.
+    the command was already in the log at the start. Such a failure is accepted unchecked if the voters'
+    records of outcomes no longer reach back to the command.
     """
 
     def __init__(

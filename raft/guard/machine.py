@@ -26,7 +26,9 @@ class Guarded(Scanned):
 
     places: frozenset[str]  # the names of the attributes and fields that this release knows
     all_current: bool  # set by the guard once all members are known to run Assent 0.7 or later
-    marks: list[bytes]  # one for each entry of the last apply_some(), which stops after a SHORTAGE
+    # The checksum of each entry's outcome in the last apply_some(). That call stops after a command that ran
+    # out of memory or stack (SHORTAGE).
+    marks: list[bytes]
 
     @abstractmethod
     def scan(self, places: frozenset[str] | None = None) -> Iterator[int | None]:

@@ -8,13 +8,14 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-# Each kind of work may take 1 / factor of the time. Together that is less than a twentieth.
+# Each kind of work may take 1 / factor of the time. Together they take less than a twentieth of it.
 SNAPSHOT_FACTOR: Final = 50
 COMPARISON_FACTOR: Final = 50
 JOURNAL_FACTOR: Final = 400
 CREDIT_SECONDS: Final = 3.0  # at most this much idle time is credited towards later work
-REPLAY_SECONDS: Final = 3.0  # a snapshot is wanted once the commands since the last took this long
-REPLAY_PER_SNAPSHOT: Final = 4  # they must also have taken this many times as long as the last snapshot
+# A snapshot is wanted once the commands since the last snapshot have run for this long.
+REPLAY_SECONDS: Final = 3.0
+REPLAY_PER_SNAPSHOT: Final = 4  # those commands must also have taken this many times as long as that snapshot
 
 
 class Pace:
@@ -32,7 +33,7 @@ class SnapshotPace:
 
     def __init__(self) -> None:
         self.replay_seconds = 0.0  # spent in commands since the last snapshot began
-        self.is_urgent = False  # one of those commands must not be replayed, since it ran out of memory
+        self.is_urgent = False  # a command since then ran out of memory, so it must not be replayed
         self._pace = Pace(SNAPSHOT_FACTOR)
         self._began_at: float | None = None  # when the current snapshot began; None if none is being taken
         self._held_seconds: float | None = None  # how long the fork blocked commands; None without a child

@@ -17,7 +17,7 @@ from raft.guard.probation import Probation
 from raft.guard.record import Record
 
 ASK_SECONDS: Final = 5.0  # the interval for asking a silent member again, once this replica serves
-TOLD_MARKS: Final = 1 << 18  # an answer has at most this many of the latest marks, about a megabyte
+TOLD_MARKS: Final = 1 << 18  # an answer has the checksums of at most this many latest outcomes: 1 MiB
 
 
 class Peers:
@@ -39,7 +39,10 @@ class Peers:
         self.ask(node for node in members if node not in before)
 
     def ask(self, nodes: Iterable[NodeId]) -> None:
-        """Sends the question to those of `nodes` that have not answered yet, or to all of them in a doubt."""
+        """Asks those of `nodes` that have not answered yet for their records of outcomes.
+
+        After a command has run out of memory or stack here, all of `nodes` are asked again.
+        """
         question = self._question()
         for node in nodes if question.wanted_index else ():
             if node in self.places and (question.doubted_index or node not in self.answered):
@@ -52,8 +55,8 @@ class Peers:
 
     def answer(self, node: NodeId, asked: Account, record: Record) -> None:
         first_index = max(asked.wanted_index, record.last_index + 1 - TOLD_MARKS)
-        # Release 0.7 computes marks differently, except the mark for running out of memory. So it gets no
-        # marks unless it asks about such a command.
+        # Release 0.7 computes the checksums of outcomes (marks) differently, except the mark for running out
+        # of memory. So a peer with that release gets no marks unless it asks about such a command.
         if asked.is_old and not asked.doubted_index:
             first_index = record.last_index + 1
         told = record.since(first_index)

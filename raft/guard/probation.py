@@ -25,13 +25,14 @@ from raft.guard.record import Fingerprint, Record
 # Once a quorum has answered, the probation waits one election timeout for the other peers. Without a quorum
 # it waits this many timeouts, since the peers may be down or run an earlier release of Assent.
 LONG_PATIENCE: Final = 3
-MOST_PATIENCE_SECONDS: Final = 1.0  # caps that timeout, or the first calls would expire while waiting
+# Caps the election timeout in both waits. Otherwise the program's first calls would expire meanwhile.
+MOST_PATIENCE_SECONDS: Final = 1.0
 
 
 class Objection(NamedTuple):
     at: Index
     witnesses: frozenset[NodeId]
-    own: int = 0  # the two fingerprints; both are 0 if a command's outcome differs instead
+    own: int = 0  # `own` and `theirs` are the differing fingerprints; both 0 if an outcome differs instead
     theirs: int = 0
     is_of_memory: bool = False  # the command ran out of memory either here or at the witnesses, not both
 
@@ -44,7 +45,7 @@ class Probation:
     """
 
     def __init__(self, node_id: NodeId, journal: Journal, start_index: Index, timeout_seconds: float) -> None:
-        self.fresh = Record(start_index + 1)  # the marks of the outcomes in this run
+        self.fresh = Record(start_index + 1)  # the checksums of the commands' outcomes in this run
         self.taken: dict[tuple[Index, frozenset[str]], Fingerprint] = {}  # the fingerprints of this run
         self.waived_index: Index = 0  # the index of a difference that is only logged; 0 if there is none
         self.replayed_index: float = inf  # where the first batch of commands after the snapshot begins
@@ -56,7 +57,8 @@ class Probation:
         own.fingerprint, own.agreed = (it if it and it.at > start_index else None for it in both)
         self._journal, self._records = journal, {node_id: own}
         self._configuration = Configuration()
-        self.expected: set[NodeId] = set()  # peers that sent a question, so they run and are worth the wait
+        # Peers that asked for this replica's record: they run, so their answers are awaited.
+        self.expected: set[NodeId] = set()
         self._patience_seconds = min(timeout_seconds, MOST_PATIENCE_SECONDS)
         self._judged_index = start_index
         self._until = inf  # the deadline for the peers' answers; inf until look() is first called
@@ -69,8 +71,8 @@ class Probation:
     def hear(self, node_id: NodeId, record: Record) -> None:
         """Stores a peer's record.
 
-        Only the first record of each peer counts. Otherwise the end of the probation would keep moving in a
-        busy cluster.
+        Only the first record of each peer counts. Otherwise, in a busy cluster, the index up to which this
+        replica must check its replay would keep growing.
         """
         if node_id not in self._records:
             self._records[node_id] = record
@@ -79,8 +81,8 @@ class Probation:
     def look(self, now: float, configuration: Configuration, *, knows_leader: bool) -> None:
         """Updates `is_heard` and `waits` from the time and from the answers so far.
 
-        The deadline for the peers restarts when a leader is first heard, since the network works only from
-        then on.
+        The wait for the peers' records begins again when a leader is first heard, since the network works
+        only from then on.
         """
         if self._until == inf or (knows_leader and not self._knows_leader):
             self._until = now + LONG_PATIENCE * self._patience_seconds
@@ -109,23 +111,27 @@ class Probation:
         return has_quorum or any(seen == record.agreed for record in self._records.values())
 
     def due(self, least_index: Index, places: frozenset[str]) -> Fingerprint | None:
-        """Returns the next recorded fingerprint to check: first the latest agreed, then the latest of all."""
+        """Returns the next recorded fingerprint to check the replay against, or None.
+
+        The latest one that a quorum agreed on comes first, and then the latest of all.
+        """
         usable = [each for each in self._known() if each.at >= least_index and each.places <= places]
         usable.sort(key=lambda each: (each.at, len(each.places)))
         wanted = [*filter(self.is_agreed, usable)][-1:] + usable[-1:]
         return next((each for each in wanted if each[:2] not in self.taken), None)
 
     def unchecked(self, places: frozenset[str]) -> Fingerprint | None:
-        """Returns the latest agreed fingerprint of the replayed commands if this program cannot check it.
+        """Returns the latest fingerprint that a quorum agreed on, if the replay cannot be checked by it.
 
-        That is the case if the fingerprint covers attributes or fields that are not in `places`.
+        That is the case if the fingerprint covers attributes or fields that are not in `places`. Fingerprints
+        from before the first replayed command do not count.
         """
         agreed = [each for each in self._known() if each.at >= self.replayed_index and self.is_agreed(each)]
         latest = max(agreed, key=lambda each: (each.at, each.places <= places), default=None)
         return None if latest is None or latest.places <= places else latest
 
     def objection(self) -> Objection | None:
-        """Compares the new marks in `fresh`, and the fingerprints in `taken`, with the witnesses' records.
+        """Compares this run's new outcomes and its fingerprints with those of earlier runs and peers.
 
         Returns the first difference that forbids serving, or None.
         """

@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 from raft.core.entries import Index
 from raft.guard.machine import MARK_BYTES
 
-KEPT_MARKS: Final = 1 << 20  # at least this many are kept; older entries are replayed unchecked
+# The outcomes of at least this many entries are kept; older ones replay unchecked.
+KEPT_MARKS: Final = 1 << 20
 
 
 class Fingerprint(NamedTuple):
@@ -25,7 +26,8 @@ class Fingerprint(NamedTuple):
 @dataclass(slots=True)
 class Record:
     first_index: Index = 1
-    marks: bytearray = field(default_factory=bytearray)  # one for each entry from first_index on
+    # An outcome's checksum per entry, from first_index on.
+    marks: bytearray = field(default_factory=bytearray)
     fingerprint: Fingerprint | None = None  # the latest fingerprint of this replica
     agreed: Fingerprint | None = None  # the latest fingerprint that a quorum of several replicas shared
 

@@ -23,7 +23,8 @@ from raft.storage import DiskFull, MemoryStorage, Storage
 
 log = logging.getLogger("assent.guard")
 
-KEPT_SEGMENTS: Final = 8  # with more spent log segments than this, older snapshots are no longer kept
+# Fallback snapshots are given up once a new snapshot would free more log segments than this.
+KEPT_SEGMENTS: Final = 8
 
 LastState = Callable[[], tuple[Index, Iterator[bytes]] | None]
 
@@ -37,7 +38,7 @@ class SnapshotWish(NamedTuple):
 
 
 class DropSkipped(NamedTuple):
-    """From the applier: the start from an older snapshot proved right, so delete the newer, skipped ones."""
+    """From the applier: the start from an older snapshot gave the right state, so delete the newer ones."""
 
     then: Callable[[], None]  # called after the snapshots are deleted
 
@@ -100,8 +101,8 @@ class GuardedReplication(IntroducingReplication):
     # -- a clean stop ----------------------------------------------------------------------------------
 
     # Any entry that a replica has acknowledged may be committed. If the final snapshot lacked that entry, the
-    # next program would run it. So once a stop is requested, the replica accepts no new command, and waits
-    # for the commands in its log to commit.
+    # next start, perhaps with a changed class, would run it. So once a stop is requested, the replica accepts
+    # no new command, and waits for the commands in its log to commit.
 
     def may_stop(self) -> bool:
         core = self._core
@@ -113,9 +114,9 @@ class GuardedReplication(IntroducingReplication):
         return core.delivered_index == core.commit_index and not self._awaits_commits()
 
     def _known_indexes(self) -> list[Index]:
-        """Returns the commit index.
+        """Returns a list that begins with the commit index.
 
-        On a leader, it is followed by that index capped at each live peer's log.
+        On a leader, the list also has an index for each live peer: how much of the committed log it has.
         """
         core = self._core
         live = (peer.match_index for peer in core.progress.values() if peer.is_live and peer.sender is None)
@@ -142,8 +143,8 @@ class GuardedReplication(IntroducingReplication):
         super()._step(sender, message)
 
     def _propose(self, message: Propose) -> None:
-        # A stopping replica drops forwarded commands, which have no tickets. Their sender repeats them to the
-        # next leader.
+        # A stopping replica drops the commands that other replicas forward, which come without tickets. Their
+        # sender repeats them to the next leader.
         if self._progress is None or message.tickets:
             super()._propose(message)
 

@@ -23,15 +23,16 @@ from raft.proposer.proposer_actor import ProposerActor
 # frame.
 WINDOW_BYTES: Final = 512 << 10
 MAX_PAUSE_FACTOR: Final = 4  # the pause before a resend doubles up to this multiple of the first pause
-# For this long after a request, commits are applied at once. After that they may be delayed and applied in
-# batches.
+# For this long after a request of the program, this replica applies committed entries at once. After that
+# they may be delayed and applied in batches.
 ATTENDED_SECONDS: Final = 1.0
 
 
 class ForwardingProposer(ProposerActor):
     """Forwards commands to the leader, and resends them until they are applied here.
 
-    `session_name` must differ for each run. A command's number in the session is its ticket.
+    `session_name` must differ for each run. A command's ticket, the proposer's serial number for the request,
+    is also its number in the session.
     """
 
     def __init__(self, session_name: bytes, repeat_seconds: float, **others: Any) -> None:

@@ -1,7 +1,7 @@
 """The proposer actor: passes a program's commands and queries on, and reports what becomes of them.
 
-Owns all requests that are under way, and ends those whose deadline has passed. May know the messages and the
-clock. It trusts its program, so it does not check what comes from there.
+Owns all requests that are under way, and ends those that have timed out. May know the messages and the clock.
+It trusts its program, so it does not check what comes from there.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ from raft.snapshot_actor_messages import (
 
 log = logging.getLogger("assent.proposer")
 
-# How often deadlines are checked while anything is under way.
+# How often the pending requests are checked for timeouts.
 DEADLINE_CHECK_SECONDS = 0.02
 # A removed member stays connected for this long, so that it learns of its removal.
 DISCONNECT_DELAY_SECONDS = 10.0
@@ -73,7 +73,9 @@ Request = Command | Query | Errand
 
 
 class ProposerActor(Actor):
-    """One per node. It has the name of the gateway, because replication and applier send their answers there.
+    """Passes the program's requests to the other actors, and reports their outcomes. One per node.
+
+    Its actor name is "gateway", because replication and applier send their answers to that name.
 
     `on_end` is called once for each request, when it is over. `on_role` and `on_members` are called for each
     change, and `on_fenced` when the state machine turned out to be wrong. Exceptions of the program's own
@@ -104,15 +106,16 @@ class ProposerActor(Actor):
         self._leaving: dict[NodeId, float] = {}  # removed members, and when to disconnect them
         # The members to which connecting has failed, with their endpoints and storage ids.
         self._unconnected: dict[NodeId, tuple[str, int]] = {}
-        self._connect_at = 0.0  # when to retry those members
-        # The ticket of the transfer that a leader begins before it stops; None before that.
+        self._connect_at = 0.0  # when to retry the members in `_unconnected`
+        # The request number (ticket) of the leadership transfer that a leader begins when it is told to stop;
+        # None until then.
         self._last_transfer_ticket: int | None = None
         self._has_successor = True  # False if no node could take over, so this node stops as leader
         self._tickets = count(1)
         self._commands: dict[int, Command] = {}  # the pending commands, by ticket
         self._queries: dict[int, Query] = {}
         self._errands: dict[int, Errand] = {}
-        # When deadlines are checked next; None while nothing is under way.
+        # When the pending requests are next checked for timeouts; None while there are none.
         self._check_deadlines_at: float | None = None
         self._handlers: dict[type, Callable[[Any], None]] = {
             Queued: self._on_queued,
@@ -277,7 +280,7 @@ class ProposerActor(Actor):
         self._on_role(change)
 
     def _fence(self, message: NodeFenced) -> None:
-        """Fails the pending requests, since the fenced applier answers no more.
+        """Fails the pending requests, since the node's state proved wrong and the applier answers no more.
 
         The outcome of a command is unknown, because other nodes will still apply the commands in the log.
         """
@@ -340,7 +343,7 @@ class ProposerActor(Actor):
             self._end_errand(errand)
 
     def _on_snapshot_pending(self, message: SnapshotPending) -> None:
-        """Ask again until the snapshot is there."""
+        """Repeats the request for a snapshot, since the node has not finished taking it."""
         errand = self._errands.get(message.ticket)
         if errand is not None:
             self.send_local("replication", errand.question)
@@ -422,5 +425,5 @@ def _asks_status(request: Request) -> bool:
 
 
 def _columns(entries: dict[int, Any]) -> tuple[list[int], list[int], list[bytes]]:
-    """Tickets, counts and bodies, as Read has them: one body for each ticket."""
+    """Returns the three lists of a Read message for queries by ticket. Each ticket has one query."""
     return list(entries), [1] * len(entries), [entry.body for entry in entries.values()]

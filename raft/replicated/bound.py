@@ -16,7 +16,8 @@ from raft.proposer.commands_in_flight import Command, Query
 from raft.replica import Replica
 from raft.replicated.machine import ObjectMachine
 
-LOOK_SECONDS: Final = 0.5  # wait() also repeats its query this often, to notice a fence or a stop
+# wait() also repeats its query this often, to notice that the replica no longer serves.
+LOOK_SECONDS: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)

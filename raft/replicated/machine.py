@@ -25,7 +25,8 @@ class ObjectMachine(Guarded):
     """Runs commands on a private copy of the object `first`, so that no other code can change the state."""
 
     fingerprint_version = 7  # a constant; release 0.6 used a checksum of its attribute and field names
-    # The last restored snapshot used shared values, which shows that no member runs release 0.6.
+    # The last restored snapshot stored repeated values only once. Release 0.6 cannot read that form, so no
+    # member runs that release.
     _shares = False
 
     def __init__(self, first: Replicated) -> None:
@@ -50,7 +51,7 @@ class ObjectMachine(Guarded):
 
     def reset(self) -> None:
         object.__setattr__(self.state, "__dict__", *self.values.decode(self.first))
-        # Attributes from a snapshot that another release's __init__ sets, but this release's does not.
+        # Restored attributes that __init__ sets in another release of the user's class, but not in this one.
         self._retired: frozenset[str] = frozenset()
         self._deleted: frozenset[str] = frozenset()  # attributes from an __init__ that a command deleted
         # Frozen types of which one value had several references when the restored snapshot was written.
@@ -134,8 +135,8 @@ class ObjectMachine(Guarded):
         of the snapshot.
         """
         attributes = dict(sorted(vars(self.state).items()))
-        # Keep the names of other releases too, or a rollback would give those attributes their initial values
-        # again.
+        # Keep the attribute names of the class's other releases too, or a rollback would give those
+        # attributes their initial values again.
         known = sorted({*self.names, *self._retired, *self._deleted})
         return [attributes, (*known, self._notes)]
 
@@ -163,8 +164,8 @@ class ObjectMachine(Guarded):
     def snapshot(self) -> Iterator[bytes]:
         yield SNAPSHOT_HEAD
         attributes, _ = content = self._content()
-        # Share values from the start. Otherwise each restore would add another copy of their first
-        # occurrences.
+        # If the restored snapshot stored repeated values only once, do so from the first value on. Otherwise
+        # each restore would add another copy of their first occurrences.
         if self._shares:
             writer = Writer(self.values, content, "self", waste_bytes=0)
         else:
@@ -242,7 +243,7 @@ class _Restorer:
 
 
 def _notes_in(content: list[Any]) -> bytes:
-    """Returns the notes, which a snapshot stores among the attribute names.
+    """Returns the notes for the snapshot's reader, which are stored among the attribute names.
 
     Release 0.6 ignores them there, as if they were the name of a deleted attribute.
     """

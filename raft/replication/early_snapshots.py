@@ -14,9 +14,9 @@ from raft.core import Core
 from raft.core.entries import Index
 
 # The pause between two attempts to free space doubles each time, because an attempt writes the whole state,
-# and may free nothing or find no room. The pauses grow longer still while the free space is less than the
-# newest snapshot's size. A new snapshot then fits only if the state has shrunk, which not every state machine
-# reports.
+# and may free nothing or find no room. The pauses may grow up to LONGEST_DOUBTFUL_PAUSE_SECONDS while the
+# free space is less than the newest snapshot's size. A new snapshot then fits only if the state has shrunk,
+# which not every state machine reports.
 FIRST_PAUSE_SECONDS: Final = 2.0
 LONGEST_PAUSE_SECONDS: Final = 64.0
 LONGEST_DOUBTFUL_PAUSE_SECONDS: Final = 512.0
@@ -53,7 +53,8 @@ class LowSpacePolicy:
     def note(self, *, is_low: bool, free_bytes: int, now: float, is_taking: bool) -> bool:
         """Record the result of a space check. Returns whether space has just become low.
 
-        While a snapshot is taken, the pause begins anew, so that it counts from the end of the snapshot.
+        While a snapshot is taken, the pause before the next attempt begins anew, so that it counts from the
+        end of the snapshot.
         """
         is_new = is_low and not self.is_wanted
         self.is_wanted = is_low
@@ -70,7 +71,7 @@ class LowSpacePolicy:
     def is_due(self, spent_segments: int, now: float) -> bool:
         """Whether to take a snapshot now.
 
-        The snapshot must cover new entries, and must free spent log segments or an older snapshot.
+        The snapshot must cover new entries, and must free segment files of the log, or an older snapshot.
         """
         snapshots = self._core.snapshots
         frees_room = spent_segments > 0 or snapshots.newest is not None
@@ -100,7 +101,7 @@ class LowSpacePolicy:
 
 
 LOW_LOAD_SECONDS: Final = 5.0  # the write load must be low for this long
-# An idle cluster writes a little, too, such as ticks for its leases.
+# An idle cluster writes a little, too, such as the entries that advance the clock of its leases.
 MAX_LOW_LOAD_ENTRIES_PER_SECOND: Final = 100
 MAX_LOW_LOAD_BYTES_PER_SECOND: Final = 1 << 20  # a hundred large values a second are a heavy load
 

@@ -80,7 +80,7 @@ class Messages:
         self._on_stream(stream, header, batches, now)
 
     def _take_pulse(self, subscriber: Subscriber, parts: list[bytes], now: float) -> None:
-        """Passes on each position in a pulse as a heartbeat.
+        """Splits a pulse, which bundles the heartbeats of many streams, and passes on each heartbeat.
 
         A stream that the pulse omits is not affected.
         """

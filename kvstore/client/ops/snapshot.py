@@ -66,7 +66,8 @@ CLOSE_SECONDS: Final = 1.0
 HELD_SECONDS: Final = 10.0  # how long a node keeps its log for an archiver that has fallen silent
 MAX_AHEAD: Final = 32  # the most slices that are requested at once, 8 MiB in all
 JITTER_SECONDS: Final = 0.05  # how much the time of an answer may vary without any queueing
-# A node without a leader may have acknowledged entries that it has not applied. Only salvage finds those.
+# A node without a leader may have acknowledged entries that it has not applied. Only `assent snapshot
+# salvage` finds those.
 WITHOUT_MAJORITY: Final = (
     "A backup needs a majority of the nodes. If that is lost for good, stop a node that is left, and run "
     "`assent snapshot salvage DIR FILE` on its data directory. `assent cluster recover DIR` makes that node "
@@ -111,7 +112,7 @@ class TakenSnapshot(NamedTuple):
 
 
 def snapshot_call(request: SnapshotRequest) -> Call:
-    """Returns the call for a request. Pin it to one node, because each node has its own snapshots."""
+    """Returns the call for a request. It must go to a fixed node, as each has its own snapshots."""
     body = encode_snapshot_request(request)
     call = Call(SNAPSHOT, _DECODERS[type(request)], len(body))
     call.body = body
@@ -163,7 +164,7 @@ def save_steps(
         raise
     except AssentError as error:
         raise SnapshotBroken(endpoint, read_bytes, opened.size_bytes, error) from error
-    except Exception:  # from the sink or `on_progress`. Close the stream, because a node has only a few
+    except Exception:  # from `sink` or `on_progress`. End the download, as a node allows only a few
         yield from _close(endpoint, nonce)
         raise
     yield from _close(endpoint, nonce)

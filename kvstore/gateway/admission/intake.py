@@ -2,8 +2,8 @@
 
 Knows callers, pending frames and batches, but neither sockets nor actors; the time is passed in. A request
 first passes its user's rate limits, if an operator has set any. A read then proceeds, and is scheduled fairly
-in the applier. A write is checked against the space alarm, and may wait in the fair queue. Lease renewals
-skip all of this.
+in the applier. A write may be refused while space is low, and may wait in the fair queue, where users take
+turns. Lease renewals skip all of this.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ class Intake:
         self.batches: defaultdict[int, Batch] = defaultdict(Batch)  # by kind of request
         self.renewals = LeaseRenewals()
         self.fair_queue = FairQueue(pending)
-        self._limited: list[Tenant] = []  # the tenants that have a rate limit
-        self.holding: dict[Throttle, None] = {}  # an ordered set: the throttles that hold writes
+        self._limited: list[Tenant] = []  # the users that have a rate limit
+        self.holding: dict[Throttle, None] = {}  # an ordered set: the rate limiters that delay writes
 
     def follow_rates(self, callers: Callers, rates: list[tuple[int, int, int]], now: float) -> None:
         """Installs the users' rate limits. Writes that a changed limit was holding back proceed at once."""
@@ -103,9 +103,9 @@ class Intake:
     def _meter(self, throttle: Throttle, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         """Applies a user's rate limit to a frame: each part proceeds, waits, or is refused.
 
-        Writes wait for as long as their deadline allows, because a refusal would change their order. Writes
-        from an etcd proxy are refused instead. They have no order, and they share a session, which a waiting
-        write would block.
+        Writes wait for as long as their request's timeout allows, because a refusal would change their order.
+        Writes from an etcd proxy are refused instead. They have no order, and they share a session, which a
+        waiting write would block.
         """
         latest = now
         if frame.kind == WRITE and not frame.caller.is_acting:
@@ -155,7 +155,7 @@ class Intake:
 
     def _take_write(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         if self.renewals.held.tickets:
-            # The held renewals arrived first, so they go first.
+            # The lease renewals that wait for a batch arrived before this write, so they go first.
             self.renewals.move_to(self.batches[WRITE], now)
         if self._space_alarm.is_on:
             self._take_write_at_low_space(frame, bodies, now)

@@ -1,4 +1,4 @@
-"""The run loop of a node with seeds: it waits for a cluster, serves it, and after damage waits again.
+"""The run loop of a node with --seeds: it waits for a cluster, serves it, and after damage waits again.
 
 Each phase is a system of actors. The process and the simulator repeat the same cycle: call `open`, run a
 system that waits or serves, and call `end`.
@@ -39,7 +39,7 @@ class _Deaf(Actor):
 
 
 class RunLoop:
-    """The state that a node with seeds keeps from one phase to the next. One per process."""
+    """The state that a node with --seeds keeps between its phases of waiting and serving. One per process."""
 
     def __init__(self, settings: NodeSettings, files: Files, world: Surroundings) -> None:
         self.stop: Callable[[], None] = lambda: None  # ends the present phase
@@ -50,19 +50,21 @@ class RunLoop:
         self._damaged: tuple[int, int] | None = None
         self._served = 0  # the id of the cluster whose data this process has opened; 0 if none
         self._successor = ""  # the cluster that has replaced the one in the data directory, if any
-        self._is_marked = False  # the data directory records that successor, not only the archive
+        self._is_marked = False  # `_successor` is recorded in the data directory, not only in the archive
         # Asks the current store which clusters it has replaced.
         self._ask_replaced: Callable[[], Iterable[str]] = tuple
-        self._successors: dict[str, str] = {}  # for each replaced cluster, the successor served here
+        # For each replaced cluster, the one that replaced it and ran here.
+        self._successors: dict[str, str] = {}
         # Gets one item when the serving node must drop its data: the cluster to join, or None to wait.
         self._leaves_for: list[Join | None] = []
-        self._rejoins: int | None = None  # the real cluster, once it has admitted this displaced node
+        # The id of the real cluster, once it has admitted this node, which had wrongly created a second one.
+        self._rejoins: int | None = None
 
     @property
     def files(self) -> Files:
         """The file operations, bound to the current phase's directory even if its path is remounted.
 
-        A restore must take its own hold of them, and write through that.
+        A restore must bind them again for itself, with hold(), and write through the result.
         """
         return self._home.files
 
@@ -100,7 +102,7 @@ class RunLoop:
         return directory
 
     def _marked_successor(self, directory: DataDirectory) -> str:
-        """Returns the cluster that the directory records as its successor, or "".
+        """Returns the cluster that has replaced the directory's cluster, as the directory records it, or "".
 
         If this process has served such a successor, that is recorded first, since the next process would not
         know.
@@ -162,9 +164,10 @@ class RunLoop:
         self._ask_replaced = ask
 
     def _look_up(self, is_searching: bool) -> Mapping[str, tuple[str, ...]]:
-        """Resolves the seeds, and stops the node if its cluster has been replaced.
+        """Resolves the addresses in --seeds, and stops the node if its cluster has been replaced.
 
-        A serving node calls this each second, because its restore source may not have answered at the start.
+        A serving node calls this each second, because the archive in --restore-from, which shows a
+        replacement, may not have answered at the start.
         """
         self._note_replaced()
         if self._successor_of_served(is_starting=False):

@@ -60,9 +60,10 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class History:
-    """The stamps and kept paths, which are part of the replicated state.
+    """The time and author of each revision (stamps), and the paths with a history of their own.
 
-    A restored snapshot replaces this object, together with its users and sessions.
+    Both are part of the replicated state. A restored snapshot replaces this object, together with its users
+    and sessions.
     """
 
     def __init__(self, users: Users, sessions: Sessions) -> None:
@@ -75,8 +76,10 @@ class History:
         self.doubts = Doubts()
         self.archives = Archives()
         self.descent = Descent()
-        self.gaps: list[tuple[int, int]] = []  # the revisions before and after each bump, oldest first
-        self.names: dict[int, Author] = {}  # by session id; entries of ended sessions stay for a while
+        # The revisions before and after each jump of the revision (bump), oldest first.
+        self.gaps: list[tuple[int, int]] = []
+        # The author of each named session; ended sessions stay for a while.
+        self.names: dict[int, Author] = {}
         self._by_tag: dict[bytes, Author] = {}  # a cache of authors by user tag
 
     def begin(self, revision: int, time_ms: int) -> None:
@@ -131,7 +134,10 @@ class History:
         return author
 
     def sign(self, revision: int, tag: bytes, session_id: int, operation: int = 0, message: str = "") -> None:
-        """Stamps the revisions up to the store's `revision`. Called after each command that may make some."""
+        """Records the time and author of the new revisions, up to the store's `revision`.
+
+        Called after each command that may make revisions.
+        """
         if self.is_recorded and revision > self.stamps.revision:
             author = _EXPIRY if operation == LEASE_EXPIRE else self.author_of(tag, session_id)
             if operation == LEASE_REVOKE:
@@ -139,7 +145,7 @@ class History:
             self.stamps.sign(revision, author._replace(message=message) if message else author)
 
     def sign_puts(self, tags: Iterable[bytes] | None, session_ids: Iterable[int]) -> None:
-        """Stamps a run of puts, each of which has made one revision."""
+        """Records the time and author of consecutive puts, each of which has made one revision."""
         stamps = self.stamps
         if tags is None:
             for author, run in groupby(map(self.names.get, session_ids)):
@@ -167,9 +173,10 @@ class History:
     def keep_later(
         self, store: Store, path: bytes, seconds: int, max_bytes: int, after_seconds: int
     ) -> bytes:
-        """Raises a kept path's limits at once, and lowers them only after `after_seconds`.
+        """Sets for how long, and up to how many bytes, the history of the key tree at `path` is kept.
 
-        Repeating the same command does not restart that delay.
+        A higher limit takes effect at once, and a lower one only after `after_seconds`. Repeating the same
+        command does not restart that delay.
         """
         kept = self.kept.paths.get(path)
         if kept is None or not after_seconds:
@@ -210,14 +217,14 @@ class History:
         return _pack((OK, store.revision, len(purged), store.compact_revision))
 
     def grow_older(self, from_ms: int, to_ms: int) -> None:
-        """Advances the age of kept paths and pins from `from_ms` to `to_ms`.
+        """Advances the clock by which retained history expires (`kept.age_ms`) from `from_ms` to `to_ms`.
 
-        The command is ignored unless the age is still `from_ms`, so no span of time counts twice.
+        The command is ignored unless that clock is still at `from_ms`, so no span of time counts twice.
         """
         if (self.kept.paths or self.kept.pins) and self.kept.age_ms == from_ms <= to_ms:
             self.kept.grow_older(to_ms)
 
     def checksums(self) -> list[Any]:
-        """Returns the history's part of the fingerprint. It is empty unless a path is or was kept."""
+        """Returns the history's part of the fingerprint. Empty if no path ever kept its own history."""
         summaries = [kept.summary() for kept in self.kept.paths.values()]
         return [self.kept.age_ms, summaries] if summaries or self.kept.age_ms else []
