@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvstore.client.results import WatchBatch
 
 FOREVER: Final = 1e9  # seconds; not every event loop takes infinity
-AGAIN_SECONDS: Final = 1.0  # how long a Change step pauses if no node has room for a watch
+AGAIN_SECONDS: Final = 1.0  # how long a wait for a change pauses if no node has room for its watch
 
 
 class Ask(NamedTuple):

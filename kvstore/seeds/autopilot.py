@@ -273,7 +273,7 @@ def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
             elif name in lost:
                 changed[name] = note._replace(auto=1, lent=name in unfit)
             if len(now.voters) > wanted and view.seeds and name not in voters | view.seeds | unfit:
-                # Clear the founder flag, or this learner would next take the vote of a node in `view.seeds`.
+                # Initial members are preferred as voters. Unmark this one, or it would replace a seed node.
                 changed[name] = changed[name]._replace(founder=0)
         detail = f"promoted={','.join(gained) or 'none'} demoted={','.join(lost) or 'none'}"
         yield Step("votes_moved", detail, _change(now, changed, voters=voters))

@@ -114,7 +114,7 @@ def _with_arguments(execute: Callable[..., bytes], command: list[Any]) -> bytes:
 
 
 class StoreMachine(BaseStateMachine):
-    """Implements raft's StateMachine; owned by one applier. Its `watch_hub` is the applier's announcer."""
+    """Implements raft's StateMachine; owned by one applier. Watchers get its changes by `watch_hub`."""
 
     # Changes whenever fingerprints are computed in another way, or a command has another effect. A new
     # cluster version needs no change here, because it takes effect only once all nodes know it.

@@ -39,7 +39,7 @@ class Peers:
         self.ask(node for node in members if node not in before)
 
     def ask(self, nodes: Iterable[NodeId]) -> None:
-        """Asks those of `nodes` that have not answered yet for their records of outcomes.
+        """Asks those of `nodes` that have not answered yet for the checksums of their commands' results.
 
         After a command has run out of memory or stack here, all of `nodes` are asked again.
         """

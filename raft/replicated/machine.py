@@ -24,7 +24,7 @@ TRIAL_STEPS: Final = 4  # after a command's first call, this many snapshot steps
 class ObjectMachine(Guarded):
     """Runs commands on a private copy of the object `first`, so that no other code can change the state."""
 
-    fingerprint_version = 7  # a constant; release 0.6 used a checksum of its attribute and field names
+    fingerprint_version = 7  # release 0.6 used a checksum of the names in the user's class instead
     # The last restored snapshot stored repeated values only once. Release 0.6 cannot read that form, so no
     # member runs that release.
     _shares = False
@@ -164,8 +164,8 @@ class ObjectMachine(Guarded):
     def snapshot(self) -> Iterator[bytes]:
         yield SNAPSHOT_HEAD
         attributes, _ = content = self._content()
-        # If the restored snapshot stored repeated values only once, do so from the first value on. Otherwise
-        # each restore would add another copy of their first occurrences.
+        # A writer normally repeats equal values until that has wasted some bytes. If the restored snapshot
+        # stored them only once, allow no waste, or each restore would add more copies.
         if self._shares:
             writer = Writer(self.values, content, "self", waste_bytes=0)
         else:
