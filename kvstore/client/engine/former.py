@@ -62,6 +62,7 @@ class FormerConnections:
             connection.relay_link.connection.channels.add(number)
         if state is LinkState.READY:
             connection.spare(now - link.heard_at, now)
+        link.heard_at = now  # as on a new connection: the silence has doubled the link's limit already
         self._links.counters["connections_restored"] += 1
         takes_calls = state is LinkState.READY and self._links.believed_leader in (None, link)
         for request_id, serial, call in calls:
@@ -80,15 +81,31 @@ class FormerConnections:
         if former is None or former.connection.outlet != relay_link.connection.number:
             return False
         number = former.connection.number
+        if former.connection.is_resumed:  # it has had its second chance
+            self.close(number)
+            return False
+        former.connection.is_resumed = True
         self.by_connection[number] = former._replace(state=LinkState.OPENING)
         self.restore(number, now)
         former.connection.opened_at = former.connection.connected_at = now
         return True
 
-    def is_inside(self, channel: int, link: Link) -> bool:
-        """Tells whether a former connection is a channel inside the present connection of this link."""
+    def is_answered(self, channel: int, link: Link, frame: bytes) -> bool:
+        """Tells whether a frame that `link` has carried is an answer in a former channel.
+
+        An empty frame ends the channel instead. Its node would drop all further frames of it.
+        """
         former = self.by_connection.get(channel)
-        return former is not None and former.connection.outlet == link.connection.number != channel
+        is_inside = former is not None and former.connection.outlet == link.connection.number != channel
+        if is_inside and not frame:
+            self.close(channel)
+        return is_inside and bool(frame)
+
+    def close_if_overtaken(self, number: int) -> None:
+        """Closes a former connection that has finished its handshake later than its successor."""
+        former = self.by_connection.get(number)
+        if former is not None and former.link.connection.connected_at is not None:
+            self.close(number)
 
     def close(self, number: int) -> None:
         former = self.by_connection.pop(number, None)

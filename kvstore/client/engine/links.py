@@ -679,6 +679,8 @@ class Links:
         silent. So they do from a relayed link to the same node, or later writes would overtake them."""
         if link.is_relayed and self.believed_leader is not None and self.believed_leader.node == link.node:
             return now
+        if any(number in link.connection.reclaimed for number in link.pending):
+            return now  # the connection was given up before, so later writes may wait in the queue
         return now if now - link.heard_at > timeouts.RECLAIM_SECONDS else now + timeouts.RECLAIM_SECONDS
 
     def judge(self, link: Link, now: float) -> Verdict:
@@ -705,7 +707,7 @@ class Links:
         greeting_seconds = 0.0 if link.connection.has_served else link.connection.greeting_seconds
         crowd_seconds = self.extra_wait.for_node(greeting_seconds, deadline, now)
         limit_seconds = silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
-        if (lag_seconds := link.lag_seconds(now)) > timeouts.SILENT_SECONDS:
+        if link.stays_late and (lag_seconds := link.lag_seconds(now)) > timeouts.SILENT_SECONDS:
             limit_seconds = max(limit_seconds, timeouts.DEAD_SECONDS + lag_seconds)
         if silent_seconds > limit_seconds + crowd_seconds:
             return self._drop_for_silence(link, silence_factor, now)
@@ -739,6 +741,9 @@ class Links:
         """
         if sum(1 for _ in self.ready()) < 2:
             self._open_next(now)
+        self.probe_all(now, wait_seconds)
+
+    def probe_all(self, now: float, wait_seconds: float) -> None:
         for link in self.all:
             if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
                 self.probe(link, now)

@@ -195,6 +195,11 @@ class RelayedLinks:
                     yield link, is_silent and spared_seconds > links.search_seconds(now)
             elif is_long and self.gives_up_opening(link, now):
                 yield link, True
+        for link in links.all:
+            # Even an advertised endpoint may be a forwarder, which has swallowed this handshake.
+            is_stuck = link.is_connecting and now - link.connection.opened_at >= timeouts.BUSY_SECONDS
+            if is_stuck and not link.connection.refused:
+                yield link, True
 
     def gives_up_opening(self, link: Link, now: float) -> bool:
         """Decides that a load balancer may have chosen a node that hangs.

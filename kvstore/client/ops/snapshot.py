@@ -262,9 +262,10 @@ def _find(
     reason: AssentError | None = None
     attempt_seconds = ATTEMPT_SECONDS
     while True:
-        are_all_late, was_any_late = True, False
+        are_all_late = True
         for endpoint in endpoints:
-            left_seconds = give_up_at - now()
+            asked_at = now()
+            left_seconds = give_up_at - asked_at
             if len(endpoints) > 1:
                 left_seconds = min(left_seconds, attempt_seconds)
             try:
@@ -277,8 +278,9 @@ def _find(
                 )
                 if not is_passing:
                     raise
-                are_all_late &= isinstance(error, Unreachable | DeadlineExceeded)
-                was_any_late |= isinstance(error, DeadlineExceeded)
+                # A slow node that has yet to greet this client is unreachable, too, but not at once.
+                is_silent = isinstance(error, Unreachable | DeadlineExceeded)
+                are_all_late &= is_silent and now() - asked_at >= ATTEMPT_SECONDS / 2
                 # Keep the most informative error: a node's answer says more than a failure to reach a node.
                 is_cut_short = isinstance(reason, SnapshotGone) and isinstance(error, DeadlineExceeded)
                 if reason is None or not (isinstance(error, Unreachable) or is_cut_short):
@@ -286,7 +288,7 @@ def _find(
             if now() >= give_up_at:
                 assert reason is not None, "nobody was asked"
                 raise reason
-        if are_all_late and was_any_late:  # no node has answered in time, so all may be slow
+        if are_all_late:  # no node has answered in time, so all may be slow
             attempt_seconds *= 2
         yield Sleep(PAUSE_SECONDS)
 

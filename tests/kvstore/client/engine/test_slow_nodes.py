@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from msgpack import packb
+
 from kvstore.client import State
 from kvstore.client.engine.timeouts import DEAD_SECONDS
 from kvstore.client.engine.watches import Phase
-from kvstore.protocol import OK, READ, STALE_READ, STATUS, WATCH_SILENCE_SECONDS
+from kvstore.protocol import OK, READ, STALE_READ, STATUS, WATCH_SILENCE_SECONDS, encode_results
+from kvstore.protocol.channels import reply_head
 from tests.kvstore.client.fake_wire import Desk
 from tests.kvstore.watch.watch_desk import WatchDesk
 
@@ -169,3 +172,84 @@ def test_a_client_that_only_watches_replaces_a_dead_connection():
     revision = desk.store("/after")
     assert desk.revisions(watch) == [revision]
     assert not dead & desk.wire.endpoints.keys()
+
+
+def probe_of(desk, connection):
+    return next(each for each in desk.wire.sent if (each.kind, each.connection) == (STATUS, connection))
+
+
+def stalled_once(seconds):
+    """Returns a desk whose only node has just answered a put and a probe after this stall."""
+    desk = Desk("a").started()
+    desk.take(STATUS)
+    desk.put(seconds=25.0)
+    desk.flush()
+    sent = desk.take_one()
+    desk.pass_time(seconds)
+    probes = [each for each in desk.take(STATUS) if each.connection == sent.connection]
+    desk.reply(sent, [OK, 3, None])
+    for probe in probes:
+        desk.reply(probe, [OK, desk.status("a")])
+    return desk
+
+
+def test_one_stall_does_not_make_a_client_wait_longer_for_a_dead_connection():
+    desk = stalled_once(2.8)
+    connection = desk.connection("a")
+    desk.put(seconds=25.0)
+    desk.flush()
+    desk.pass_time(DEAD_SECONDS + 0.2)
+    assert desk.connection("a") != connection
+
+
+def test_one_stall_does_not_slow_the_search_for_a_leader():
+    desk = stalled_once(0.9)
+    assert desk.core.links.may_probe(desk.core.links.all[0], desk.now)
+
+
+def test_a_quick_answer_ends_the_patience_with_a_connection_that_had_returned():
+    desk = stalled_once(5.0)
+    [link] = desk.core.links.all
+    assert link.connection.spared_until > desk.now
+    desk.put()
+    desk.flush()
+    desk.reply(desk.take_one(), [OK, 4, None])
+    assert link.connection.spared_until < desk.now and link.lag_seconds(desk.now) == 0.0
+
+
+def test_writes_keep_their_order_if_their_connection_returns_and_its_node_is_deposed():
+    desk = Desk().started()
+    desk.take(STATUS)
+    desk.put("first", seconds=25.0)
+    desk.flush()
+    sent = desk.take_one()
+    desk.pass_time(DEAD_SECONDS + 0.5)
+    desk.put("second", seconds=25.0)
+    desk.core.pause.hold_back(desk.now)  # so the second one stays in its queue
+    desk.leader = None
+    desk.reply(probe_of(desk, sent.connection), [OK, desk.status("a")])
+    desk.core.pause.let_go()
+    desk.term, desk.leader = 2, "b"
+    desk.pass_time(0.0)
+    desk.join("b")
+    assert [b"first" in body for body in desk.take_one().bodies] == [True, False]
+
+
+def test_a_channel_that_has_ended_is_not_opened_again():
+    desk = Desk("b")
+    desk.wire.send = lambda connection, frame: True  # the desk cannot read the frames of channels
+    links = desk.core.links
+    desk.core.start(desk.now)
+    desk.connect("b")
+    [relay] = links.all
+    desk.receive(
+        relay.connection.number, encode_results(1, 1, packb([OK, desk.status("b") | {"watch_id": 7}]))
+    )
+    relayed = links.relayed.link_to("a")
+    links.open(relayed, desk.now, relay)
+    channel = relayed.connection.number
+    links.former.keep(relayed, desk.now)
+    links.close(relayed)
+    desk.receive(relay.connection.number, reply_head(channel))
+    links.open(relayed, desk.now, relay)
+    assert relayed.connection.number > channel
