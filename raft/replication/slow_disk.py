@@ -17,6 +17,7 @@ from raft.core import Core, Role
 
 SLOW_SYNC_SECONDS: Final = 0.1  # well above what the other actors may take of a turn
 PAUSE_SYNCS: Final = 0.125  # the pause after a slow sync, as a part of that sync
+MAX_PAUSE_SECONDS: Final = 0.3  # one long stall says nothing about the next sync
 VOTE_SYNCS: Final = 2  # a voter may have to finish another sync before it stores its vote
 
 
@@ -40,16 +41,19 @@ class SlowDisk:
         return self._sync_seconds > SLOW_SYNC_SECONDS
 
     def _pause_ends_at(self) -> float:
-        return self._synced_at + PAUSE_SYNCS * self._sync_seconds
+        return self._synced_at + min(PAUSE_SYNCS * self._sync_seconds, MAX_PAUSE_SECONDS)
 
     def puts_off(self, proposal: Propose) -> bool:
         """Returns True if the proposal is kept until take_due() returns it."""
-        if self.is_slow or self.proposals:
+        if self.proposals or (self.is_slow and self._core.role is Role.LEADER):
             self.proposals.append(proposal)
         return bool(self.proposals)
 
     def due_at(self) -> float:
-        return self._pause_ends_at() if self.proposals else inf
+        """Proposals are due at once on a node that leads no more, because its syncs never leave a pause."""
+        if not self.proposals:
+            return inf
+        return self._pause_ends_at() if self._core.role is Role.LEADER else self._synced_at
 
     def take_due(self, now: float) -> list[Propose]:
         """To be called at the end of a turn."""

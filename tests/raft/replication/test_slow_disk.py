@@ -8,6 +8,7 @@ from actors import Address
 from raft.actor_messages import Campaign, CheckQuorumDue, Committed, Propose, Read, ReadReady, Refused
 from raft.core.messages import AppendResponse, HeartbeatResponse, PreVoteResponse, VoteResponse
 from raft.core.ready import Role
+from raft.replication.slow_disk import SlowDisk
 from tests.raft.replication.replication_node import Node
 
 SYNC_SECONDS = 2.4
@@ -143,3 +144,19 @@ def test_a_slow_sync_does_not_count_toward_the_timeout_of_a_read(is_confirmed: b
     else:
         node.world.wait()
     assert [each.tickets for each in node.told(kind)] == [[7]]
+
+
+def test_a_node_that_does_not_lead_refuses_proposals_at_once() -> None:
+    node = slow_leader()
+    receive(node, "a", proposal(2))
+    node.hear("b", AppendResponse(node.core.term + 1, 0))
+    node.hear("a", proposal(3))
+    assert node.core.role is Role.FOLLOWER
+    assert [ticket for each in node.told(Refused) for ticket in each.tickets][-2:] == [2, 3]
+
+
+def test_the_pause_after_one_long_stall_is_short() -> None:
+    disk = SlowDisk(slow_leader().core)
+    disk.note_sync(0.0, 90.0)
+    assert disk.puts_off(proposal(2))
+    assert disk.due_at() <= 90.0 + PAUSE_SECONDS
