@@ -18,6 +18,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import takewhile
 from typing import NamedTuple
 
 import zmq
@@ -28,7 +29,7 @@ from actors.backlog import Backlog, BacklogWatch
 from actors.connection_permissions import AskLater
 from actors.drop_counters import Counters
 from actors.origins import Origins
-from actors.sockets import EVENTS, POLLIN, Socket, cut, descriptor, received_bytes
+from actors.sockets import EVENTS, POLLIN, Socket, cut, descriptor, is_in_handshake, received_bytes
 from actors.transport import PEER_PORT, TransportLimits
 
 _EVENT = struct.Struct("=HI")
@@ -45,6 +46,7 @@ _KEY_REMEDIES: dict[int, str] = {
 _REFUSED = b"400"  # for good: libzmq gives up the socket of this client
 # How many reports and questions one turn handles. The rest waits for the next turn.
 _MAX_IN_TURN = 256
+FULL_LOOK_SECONDS = 0.25  # between two searches for overdue handshakes at a full port
 _MAX_WAITING = 4096  # questions that the guard cannot answer yet; then the oldest is refused for now
 
 
@@ -60,7 +62,16 @@ class Connections:
     have ended, every question is then answered with yes.
     """
 
-    __slots__ = ("_crowded_until", "_let_in_at", "_most", "_most_open", "_old", "_young", "_youth_seconds")
+    __slots__ = (
+        "_crowded_until",
+        "_let_in_at",
+        "_most",
+        "_most_open",
+        "_old",
+        "_untaken",
+        "_young",
+        "_youth_seconds",
+    )
 
     def __init__(self, most: int, handshake_seconds: float, most_open: int = sys.maxsize) -> None:
         self._most = most
@@ -69,6 +80,7 @@ class Connections:
         self._youth_seconds = 1.25 * handshake_seconds  # a report may be late
         self._young: dict[int, float] = {}  # descriptor to when it was accepted, the oldest first
         self._old: set[int] = set()
+        self._untaken: dict[int, float] = {}  # like `_young`, until take_accepted() has returned them
         self._let_in_at: deque[float] = deque()  # when young connections were let in
 
     def __len__(self) -> int:
@@ -90,12 +102,18 @@ class Connections:
             self._crowded_until = now + 2 * self._youth_seconds
         if now < self._crowded_until and len(self) >= self._most:
             return False
-        self._young[number] = now
+        self._young[number] = self._untaken[number] = now
         return True
 
     def discard(self, number: int) -> None:
         self._young.pop(number, None)
+        self._untaken.pop(number, None)
         self._old.discard(number)
+
+    def take_accepted(self, since: float, until: float) -> list[int]:
+        """Returns the connections that were accepted between these times, each in one call only."""
+        earlier = list(takewhile(lambda number: self._untaken[number] < until, self._untaken))
+        return [number for number in earlier if self._untaken.pop(number) >= since]
 
     def let_in(self, now: float) -> bool:
         """Decides whether one of the young connections may stay."""
@@ -129,6 +147,7 @@ class _LimitedPort:
         "backlog",
         "connections",
         "excess",
+        "full_at",
         "has_failed",
         "keyed",
         "monitor",
@@ -152,6 +171,7 @@ class _LimitedPort:
         self.excess: set[int] = set()  # descriptors of connections to cut
         self.backlog: Backlog | None = None  # None: its unread bytes cannot be counted
         self.unasked: set[int] = set()  # descriptors that were accepted since the last question
+        self.full_at = float("-inf")  # when a connection last found no room
         self.has_failed = False  # the last report was of a handshake that failed
 
 
@@ -168,6 +188,7 @@ class ConnectionLimit:
         self._ports: dict[str, _LimitedPort] = {}
         self.paused_ports: set[str] = set()  # their new connections wait, as for a key that is not known yet
         self.crowded_ports: set[str] = set()  # their new connections wait until more frames are read
+        self.look_at: float | None = None  # when to call cut_overdue(); None: no port is full
         self._watch: BacklogWatch | None = None
         self._waiting: deque[_Question] = deque(maxlen=_MAX_WAITING)  # the guard does not know their keys
         self._due: deque[_Question] = deque(maxlen=_MAX_WAITING)  # may be answered now
@@ -195,7 +216,8 @@ class ConnectionLimit:
         most, most_open = limits.client_connections, limits.client_connections + limits.refused_connections
         if port == PEER_PORT:
             most = most_open = sys.maxsize
-        connections = Connections(most, limits.client_handshake_seconds, most_open)
+        seconds = limits.full_handshake_seconds or limits.client_handshake_seconds
+        connections = Connections(most, seconds, most_open)
         self._ports[port] = _LimitedPort(port, monitor, connections, keyed)
 
     def bound_bytes(self, socket: Socket, port: str) -> Backlog:
@@ -254,6 +276,21 @@ class ConnectionLimit:
             self._answer(question, counters)
         return True
 
+    def _note_full(self, port: _LimitedPort, now: float) -> None:
+        if self._limits.full_handshake_seconds and port.name != PEER_PORT:
+            port.full_at, self.look_at = now, self.look_at or now
+
+    def cut_overdue(self, now: float) -> None:
+        """Ends the handshakes that have had their time at a port that is full. Call this at `look_at`."""
+        seconds, self.look_at = self._limits.full_handshake_seconds, None
+        since = now - self._limits.client_handshake_seconds  # libzmq has ended all earlier handshakes
+        for port in self._ports.values():
+            for number in port.connections.take_accepted(since, min(now - seconds, port.full_at + seconds)):
+                if is_in_handshake(number, has_keys=port.keyed is not None):
+                    cut(number)
+            if now < port.full_at + seconds:
+                self.look_at = now + FULL_LOOK_SECONDS
+
     def ask_again(self) -> None:
         """Queue the questions that waited for the guard, so that `serve` answers them."""
         self._due += self._waiting
@@ -304,6 +341,8 @@ class ConnectionLimit:
                 port.origins.open(number)
                 if not connections.add(number, now):
                     port.excess.add(number)
+                if len(connections) > self._limits.client_connections:
+                    self._note_full(port, now)
                 continue
             for ended in [number] if event == zmq.EVENT_DISCONNECTED else [*connections, *port.excess]:
                 port.origins.close(ended)
@@ -362,6 +401,7 @@ class ConnectionLimit:
                 return
             except NoRoom as reason:
                 counters.report("connection_refused", f"port={port.name} {reason}")
+                self._note_full(port, time.monotonic())
                 return
         if user_id is None:
             key = z85.encode(question.public_key).decode()
@@ -372,6 +412,7 @@ class ConnectionLimit:
             self._reply(question, _WELCOME, (user_id or port.origins.admit()).encode())
         else:
             counters.report("connection_refused", f"port={port.name} most={self._limits.client_connections}")
+            self._note_full(port, time.monotonic())
 
     def _reply(self, question: _Question, status: bytes, user_id: bytes) -> None:
         parts = [question.connection, b"", _ZAP_VERSION, question.request_id, status, b"", user_id, b""]

@@ -48,7 +48,10 @@ SOURCE = int(zmq.SRCFD)
 PART_BYTES = 9  # what a part takes on the wire beside its content, at most
 CURVE_BYTES = 33  # and what encryption adds to that
 
-_TCP_INFO = struct.Struct("=B127xQ")  # tcpi_state and tcpi_bytes_received, in Linux's struct tcp_info
+# tcpi_state, tcpi_bytes_acked and tcpi_bytes_received, in Linux's struct tcp_info.
+_TCP_INFO = struct.Struct("=B119xQQ")
+# What a listener sends before it lets a client in: ZMTP's greeting, and with keys also CURVE's WELCOME.
+_GREETING_BYTES, _WELCOME_BYTES = 64, 170
 _ESTABLISHED = 1
 _TCP = re.compile(r"tcp://(?P<host>[^;/]+):(?P<port>[0-9]+)")
 
@@ -312,7 +315,13 @@ def cut(number: int) -> None:
 
 def received_bytes(number: int) -> int:
     """Returns how much a connection has received; 0 if the system does not tell, as for a socket file."""
-    return _tcp_info(number)[1]
+    return _tcp_info(number)[2]
+
+
+def is_in_handshake(number: int, *, has_keys: bool) -> bool:
+    """Tells whether an accepted connection has yet to be let in; False if the system does not tell."""
+    state, sent_bytes, _ = _tcp_info(number)
+    return state == _ESTABLISHED and sent_bytes <= _GREETING_BYTES + (_WELCOME_BYTES if has_keys else 0)
 
 
 def has_ended(number: int) -> bool:
@@ -329,7 +338,7 @@ def _tcp_info(number: int) -> tuple[int, ...]:
                 return _TCP_INFO.unpack(info)
         finally:
             connection.detach()
-    return 0, 0
+    return 0, 0, 0
 
 
 def descriptor(socket: Socket) -> int:

@@ -59,6 +59,9 @@ class TransportLimits:
     # What all connections of one port have sent and the loop has not read. Beyond it, the connection that has
     # most is cut. This holds for tcp:// on Linux.
     unread_bytes: int = 128 << 20
+    # A shorter time for a client's handshake while its port is full, so that refused clients soon try again.
+    # 0 means that there is none. This holds for tcp:// on Linux.
+    full_handshake_seconds: float = 0.0
 
 
 class Transport(Protocol):

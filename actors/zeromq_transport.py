@@ -27,7 +27,7 @@ import zmq
 from actors import sockets
 from actors.address import ANYBODY
 from actors.authenticated_connections import KeyedConnections
-from actors.connection_admission import ConnectionLimit
+from actors.connection_admission import FULL_LOOK_SECONDS, ConnectionLimit
 from actors.connection_permissions import Guard
 from actors.drop_counters import Counters
 from actors.encrypted_port import KeyedPort
@@ -308,6 +308,8 @@ class ZeroMqTransport:
                 self.ready_ports.add(name)
             if publisher.is_away or name in self._connection_limit.paused_ports:
                 timeout_seconds = self._clear_jam(name, publisher, timeout_seconds)
+        if self._connection_limit.look_at is not None:
+            timeout_seconds = self._tend_full_ports(self._connection_limit.look_at, timeout_seconds)
         if self._resting:
             timeout_seconds = self._end_rests(timeout_seconds)
         if self.mail or self.ready_ports or self._limit_is_due or self.peer_changes:
@@ -328,6 +330,12 @@ class ZeroMqTransport:
             self.ready_ports |= {name for name, port in self._keyed.items() if port.connections.left_topics}
             if not self._limit_is_due:  # each reported end is known
                 self._free_clogged_ports()
+
+    def _tend_full_ports(self, look_at: float, timeout_seconds: float | None) -> float:
+        """Returns the timeout, cut to the time of the next look."""
+        if (now := time.monotonic()) >= look_at:
+            self._connection_limit.cut_overdue(now)
+        return FULL_LOOK_SECONDS if timeout_seconds is None else min(timeout_seconds, FULL_LOOK_SECONDS)
 
     def _free_clogged_ports(self) -> None:
         """libzmq frees a displaced connection only together with its listener."""

@@ -1,8 +1,16 @@
-"""Which connections of a port have a place, told by time alone."""
+"""Which connections of a port have a place."""
 
 from __future__ import annotations
 
-from actors.connection_admission import Connections
+import socket
+import time
+
+import zmq
+
+from actors.connection_admission import ConnectionLimit, Connections
+from actors.drop_counters import Counters
+from actors.transport import TransportLimits
+from tests.harness.waiting import wait_for
 
 HANDSHAKE_SECONDS = 2.0
 
@@ -78,3 +86,33 @@ def test_free_places_go_to_connections_that_are_still_open() -> None:
             else:
                 refused[number] = turn
         assert len(inside) <= 6 and len(connections) <= 8
+
+
+def test_a_full_port_ends_a_handshake_early_and_keeps_the_client_that_it_has_let_in() -> None:
+    limits = TransportLimits(client_connections=1, client_handshake_seconds=600, full_handshake_seconds=300)
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as node, context.socket(zmq.DEALER) as client:
+        node.linger = client.linger = 0
+        limit, counters = ConnectionLimit(context, lambda _: None, limits), Counters(time.monotonic)
+
+        def serve_until(condition) -> None:
+            wait_for(lambda: (limit.serve(counters), condition())[1])
+
+        try:
+            limit.apply_to(node, "client")
+            port = node.bind_to_random_port("tcp://127.0.0.1")
+            client.connect(f"tcp://127.0.0.1:{port}")
+            client.send(b"hello")
+            serve_until(lambda: node.poll(0))
+            node.send_multipart(node.recv_multipart())
+            assert client.recv() == b"hello" and limit.look_at is None
+            inside = set(limit._ports["client"].connections)
+            with socket.create_connection(("127.0.0.1", port), timeout=60) as silent:
+                serve_until(lambda: limit.look_at is not None)
+                limit.cut_overdue(time.monotonic() + 301)
+                while silent.recv(100):  # the greeting, and then the end
+                    pass
+            serve_until(lambda: limit.connections("client") == 1)
+            assert set(limit._ports["client"].connections) == inside and limit.look_at is None
+        finally:
+            node.disable_monitor()
+            limit.close()

@@ -55,7 +55,8 @@ def test_clients_get_what_the_limit_leaves(
     assert system.limits[0] == soft
     assert limits.client_connections == connections
     # A handshake with keys takes three round trips, and each may take 5 s.
-    assert (limits.client_handshake_seconds > 3 * 5) == (connections >= 1024)
+    assert limits.client_handshake_seconds > 3 * 5
+    assert limits.full_handshake_seconds == (5 if connections == LIMITS.client_connections else 2)
     assert len(caplog.records) == (connections < 4096 and system.limits[1] != NO_HARD_LIMIT)
     assert all("LimitNOFILE=" in record.getMessage() for record in caplog.records)
     if soft > 2 * NODE_DESCRIPTORS:
