@@ -56,7 +56,7 @@ class Observer:
         self._replaced_by: ClusterMismatch | None = None  # met in a poll that no node of the cluster answered
         # Since when the node at the first endpoint has owed an answer. None: it answered the latest request.
         self._silent_since: float | None = float("-inf")
-        self._lag_seconds = 0.0  # how long its latest answer took; 0 if it was quick, or did not come
+        self._lag_seconds = 0.0  # how long its last two answers took at least; 0 unless both were slow
         self.has_heard_own = False  # whether the node at the first endpoint has ever answered
         self.timeline = Timeline()
         self.rates = Rates()
@@ -78,11 +78,13 @@ class Observer:
 
     async def _listen(self) -> None:
         """Keeps a request open to the first endpoint most of the time, so a busy node has time to answer."""
+        former_seconds = 0.0
         while True:
             asked_at = self._now()
             is_heard = await self.ask_own(ANSWER_TIMEOUT_SECONDS) is not None
             seconds = self._now() - asked_at
-            self._lag_seconds = seconds if is_heard and seconds > ANSWER_SECONDS / 2 else 0.0
+            seconds = seconds if is_heard and seconds > ANSWER_SECONDS / 2 else 0.0
+            self._lag_seconds, former_seconds = min(seconds, former_seconds), seconds  # one stall is no lag
             await asyncio.sleep(LISTEN_SECONDS if is_heard else ASK_AGAIN_SECONDS)
 
     async def _ask_now_and_then(self) -> None:

@@ -273,7 +273,8 @@ def test_the_observer_ends_when_only_a_restored_cluster_answers(nodes: FakeNodes
         run(asyncio.wait_for(observer.run(), 60))
 
 
-def test_nodes_get_more_time_while_the_first_one_is_slow(nodes: FakeNodes) -> None:
+def test_nodes_get_more_time_while_the_first_one_is_slow(nodes: FakeNodes, monkeypatch) -> None:
+    monkeypatch.setattr("kvstore.http.observer.LISTEN_SECONDS", 0)
     quick, observer = nodes.status, observer_of(nodes)
 
     async def slow(endpoint: str, *, timeout_seconds: float) -> Any:
@@ -284,9 +285,10 @@ def test_nodes_get_more_time_while_the_first_one_is_slow(nodes: FakeNodes) -> No
 
     async def look() -> None:
         listening = asyncio.create_task(observer._listen())
-        await asyncio.sleep(0)
-        await observer._look()
+        while len(nodes.asked) < 2:
+            await asyncio.sleep(0)
         listening.cancel()
+        await observer._look()
 
     nodes.status = slow
     run(look())
