@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
+from math import ceil
 from time import monotonic
 from typing import Final
 
@@ -101,21 +102,25 @@ async def keep_alive(
     for a renewal, and would lose their leases.
     """
     await proxy.identify(caller, any_age=True)
-    open_renewals: asyncio.Queue[tuple[int, Renewed] | None] = asyncio.Queue(MAX_OPEN_RENEWALS)
+    usual_seconds = proxy.client.lowlevel.timeout_seconds
+    open_renewals: asyncio.Queue[tuple[int, float, Renewed] | None] = asyncio.Queue(MAX_OPEN_RENEWALS)
 
     async def read() -> None:
         is_first = True
         async for request in requests:
             is_awaited = is_first or proxy.renewals.is_in_turn(caller.address)
-            await open_renewals.put((request.ID, _renewal(proxy, request.ID, caller, is_awaited)))
+            await open_renewals.put(
+                (request.ID, monotonic(), _renewal(proxy, request.ID, caller, is_awaited))
+            )
             is_first = False
         await open_renewals.put(None)
 
     async def answer() -> None:
         while (renewal := await open_renewals.get()) is not None:
-            number, renewing = renewal
+            number, asked_at, renewing = renewal
             revision, ttl_seconds = await renewing
             await proxy.logins.confirm(caller, is_renewal=True)
+            ttl_seconds = ttl_of_answer(ttl_seconds, monotonic() - asked_at, usual_seconds)
             proxy.renewals.note_answer(caller.address)
             await send(renewal_response(proxy.encoded_header(revision), number, ttl_seconds))
 
@@ -125,8 +130,15 @@ async def keep_alive(
             sides.create_task(answer())
     finally:
         while not open_renewals.empty():
-            if (left := open_renewals.get_nowait()) is not None and not left[1].cancel():
-                left[1].exception()  # nobody else will look at it
+            if (left := open_renewals.get_nowait()) is not None and not left[-1].cancel():
+                left[-1].exception()  # nobody else will look at it
+
+
+def ttl_of_answer(ttl_seconds: int, took_seconds: float, usual_seconds: float) -> int:
+    """Clients of etcd count a TTL from its arrival. So the time beyond the usual timeout is taken off."""
+    if took_seconds <= usual_seconds or not ttl_seconds:
+        return ttl_seconds
+    return max(1, ttl_seconds - ceil(took_seconds - usual_seconds))
 
 
 def _renewal(proxy: Proxy, number: int, caller: Caller, is_awaited: bool) -> Renewed:

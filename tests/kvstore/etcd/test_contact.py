@@ -22,7 +22,7 @@ from kvstore.etcd.proto.messages import (
     UnlockRequest,
 )
 from kvstore.etcd.renewals import Renewals
-from kvstore.etcd.services import lock
+from kvstore.etcd.services import lease, lock
 from tests.harness.waiting import until
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.watch_calls import create, created, put, shown
@@ -48,12 +48,12 @@ def demanding(proxy: CalledProxy) -> CalledProxy:
 def test_without_a_leader_only_those_who_require_one_are_refused(quick_beats, fault):
     async def scenario(proxy: CalledProxy) -> None:
         strict, cluster = demanding(proxy), proxy.cluster
-        lease = (await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=600))).ID
+        granted = (await proxy.call("Lease/LeaseGrant", LeaseGrantRequest(TTL=600))).ID
         patient, watching = proxy.converse("Watch/Watch"), strict.converse("Watch/Watch")
         renewing, observing = strict.converse("Lease/LeaseKeepAlive"), strict.converse(OBSERVE)
         await created(patient, key=b"a")
         await created(watching, key=b"a")
-        renewing.ask(LeaseKeepAliveRequest(ID=lease))
+        renewing.ask(LeaseKeepAliveRequest(ID=granted))
         observing.ask(LeaderRequest(name=b"e"))
         await renewing.next()
         harm, heal = {
@@ -259,3 +259,8 @@ def test_a_late_renewal_gets_one_more_attempt_if_the_cluster_has_turned_out_to_b
     with pytest.raises(OutcomeUnknown):
         asyncio.run(renew())
     assert asked == timeouts
+
+
+def test_a_renewal_that_took_longer_than_the_usual_timeout_promises_less():
+    cases = (25, 5.0), (25, 9.5), (10, 30.0), (0, 30.0)
+    assert [lease.ttl_of_answer(ttl, took, 5.0) for ttl, took in cases] == [25, 20, 1, 0]
