@@ -59,6 +59,7 @@ class Contact:
         # while its term and its users go back.
         self.raised_to = 0
         self.went_back: assent.RevisionWentBack | None = None  # as by a second restore with a fixed raise
+        self._earlier_lag_seconds = 0.0  # of the read before the last one
         self._client = client
         self._standby = standby
         self._origin: int | None = None  # of the proxy's cluster
@@ -150,9 +151,10 @@ class Contact:
         try:
             revision: int = (await self._client.lowlevel.ask(revision_call(), seconds)).revision
         except assent.AssentError:
-            self.lag_seconds = 0.0
+            self.lag_seconds = self._earlier_lag_seconds = 0.0
             raise
         took_seconds = monotonic() - asked_at
+        self._earlier_lag_seconds = self.lag_seconds
         self.lag_seconds = min(took_seconds, LEADER_SECONDS) if took_seconds > SLOW_SECONDS else 0.0
         return revision
 
@@ -177,7 +179,8 @@ class Contact:
             self._revision = revision
             self.confirm()
         usual_beats = max(LOST_BEATS, ELECTIONS * self.election_seconds / BEAT_SECONDS)
-        if self._silent_beats <= usual_beats + 2 * self.lag_seconds / BEAT_SECONDS:
+        lasting_seconds = min(self.lag_seconds, self._earlier_lag_seconds)  # one stall counts only once
+        if self._silent_beats <= usual_beats + (self.lag_seconds + lasting_seconds) / BEAT_SECONDS:
             return
         if not self.is_lost:
             self.is_lost = True

@@ -43,9 +43,12 @@ class FormerConnections:
         """Lets the link's connection stay open when the link is closed next.
 
         An earlier connection of this link stays instead while it is young, because it would answer first.
+        But one that had its handshake, and has been silent for long since, yields to a new handshake.
         """
         earlier = self._of(link)
-        if earlier is None or now - earlier.given_up_at > timeouts.HANDSHAKE_SECONDS:
+        yields = link.is_connecting and earlier is not None and earlier.connection.connected_at is not None
+        young_seconds = timeouts.BUSY_SECONDS if yields else timeouts.HANDSHAKE_SECONDS
+        if earlier is None or now - earlier.given_up_at >= young_seconds:
             self.close_of(link)
             calls = [(number, call.serial, call) for number, call in link.pending.items() if not call.pinned]
             former = Former(link, copy(link.connection), link.state, calls, now)

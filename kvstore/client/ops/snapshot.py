@@ -262,7 +262,7 @@ def _find(
     reason: AssentError | None = None
     attempt_seconds = ATTEMPT_SECONDS
     while True:
-        are_all_late = True
+        late_count = 0
         for endpoint in endpoints:
             asked_at = now()
             left_seconds = give_up_at - asked_at
@@ -280,7 +280,7 @@ def _find(
                     raise
                 # A slow node that has yet to greet this client is unreachable, too, but not at once.
                 is_silent = isinstance(error, Unreachable | DeadlineExceeded)
-                are_all_late &= is_silent and now() - asked_at >= ATTEMPT_SECONDS / 2
+                late_count += is_silent and now() - asked_at >= ATTEMPT_SECONDS / 2
                 # Keep the most informative error: a node's answer says more than a failure to reach a node.
                 is_cut_short = isinstance(reason, SnapshotGone) and isinstance(error, DeadlineExceeded)
                 if reason is None or not (isinstance(error, Unreachable) or is_cut_short):
@@ -288,7 +288,7 @@ def _find(
             if now() >= give_up_at:
                 assert reason is not None, "nobody was asked"
                 raise reason
-        if are_all_late:  # no node has answered in time, so all may be slow
+        if 2 * late_count > len(endpoints):  # most nodes have not answered in time, so all may be slow
             attempt_seconds *= 2
         yield Sleep(PAUSE_SECONDS)
 

@@ -225,6 +225,7 @@ def slow_contact(monkeypatch, seconds):
 @pytest.mark.parametrize(("read_seconds", "beats"), [(0.9, 7), (5.0, 27)])
 def test_a_majority_that_answers_slowly_may_be_silent_for_longer(monkeypatch, read_seconds, beats):
     made, counted = slow_contact(monkeypatch, read_seconds), 0
+    asyncio.run(made._timed_revision())
     while not made.is_lost:
         made._beat()
         counted += 1

@@ -253,3 +253,11 @@ def test_a_channel_that_has_ended_is_not_opened_again():
     desk.receive(relay.connection.number, reply_head(channel))
     links.open(relayed, desk.now, relay)
     assert relayed.connection.number > channel
+
+
+def test_a_dead_connection_gives_way_to_a_slow_handshake():
+    desk, _, sent = given_up(seconds=60.0)
+    second = desk.connection("a")
+    desk.core.links.all[0].is_advertised = True
+    desk.pass_time(12.0)
+    assert second in desk.wire.endpoints and sent.connection not in desk.wire.endpoints

@@ -404,3 +404,15 @@ def test_nodes_that_all_answer_late_get_more_time() -> None:
     steps = save_steps((A, B), sink.write, timeout_seconds=15.0, now=lambda: nodes.seconds, on_progress=None)
     assert nodes.run(steps).revision == 6
     assert [endpoint for endpoint, _ in nodes.asked[:3]] == [A, B, A]
+
+
+def test_slow_nodes_get_more_time_although_another_one_is_down() -> None:
+    class SlowNodes(Nodes):
+        def ask(self, one: Begin) -> Callable[[], Any]:
+            late = DeadlineExceeded("") if one.timeout_seconds < 3.0 else None
+            self.fault = lambda endpoint, _: late if endpoint in (A, B) else Unreachable((endpoint,))
+            return super().ask(one)
+
+    nodes, endpoints = SlowNodes(), ("tcp://127.0.0.1:3", A, B)
+    steps = save_steps(endpoints, len, timeout_seconds=15.0, now=lambda: nodes.seconds, on_progress=None)
+    assert nodes.run(steps).revision == 6
