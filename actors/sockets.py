@@ -11,12 +11,14 @@ broke while its receive queue was full. The kernel looks for half-open connectio
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import re
 import socket as posix
 import stat
 import struct
 import sys
+import termios
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -321,7 +323,11 @@ def received_bytes(number: int) -> int:
 def is_in_handshake(number: int, *, has_keys: bool) -> bool:
     """Tells whether an accepted connection has yet to be let in; False if the system does not tell."""
     state, sent_bytes, _ = _tcp_info(number)
-    return state == _ESTABLISHED and sent_bytes <= _GREETING_BYTES + (_WELCOME_BYTES if has_keys else 0)
+    if state != _ESTABLISHED:
+        return False
+    with suppress(OSError):  # what is not acknowledged yet may have let the client in
+        sent_bytes += int.from_bytes(fcntl.ioctl(number, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+    return sent_bytes <= _GREETING_BYTES + (_WELCOME_BYTES if has_keys else 0)
 
 
 def has_ended(number: int) -> bool:

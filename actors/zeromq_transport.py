@@ -148,6 +148,9 @@ class ZeroMqTransport:
                 self._connection_limit.apply_to(socket, name)
             if can_bound(endpoint):
                 port.backlog = self._connection_limit.bound_bytes(socket, name)
+            elif name != PEER_PORT and (seconds := self.limits.full_handshake_seconds):
+                # The system does not tell which handshakes are overdue, so libzmq has to end them.
+                socket.set(zmq.HANDSHAKE_IVL, int(seconds * 1000.0))
             port.is_for_clients = name != PEER_PORT
             port.endpoint = sockets.bind(socket, endpoint)
         except BaseException:

@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from raft import Expired, Fenced, StorageError, Verb, recover
+from raft.actor_messages import Propose
 from raft.guard import probation
 from raft.guard.comparison import Comparison
 from tests.raft.guard.seats import Lenient, Seats, Shouting
@@ -217,3 +218,14 @@ def test_a_local_query_needs_no_majority_although_a_peer_is_ahead(tmp_path):
         world.start("n2")
         world.start("n1")
         assert world.at("n1").state.local() == {}
+
+
+def test_a_clean_stop_waits_for_a_command_that_a_slow_disk_has_put_off(world):
+    sell(world)
+    actor = world.leader()._system._by_name["replication"].actor
+    last_index = actor._core.last_index
+    actor._slow_disk.note_sync(actor.now() - 1.0, actor.now())
+    actor._take_proposal(Propose([1 << 40], [1], [b"x"]))
+    assert actor._core.last_index == last_index
+    assert not actor.may_stop()
+    assert actor._core.last_index == last_index + 1
