@@ -246,7 +246,9 @@ class ConnectionLimit:
         limits = self._limits
         if port.backlog is None or not port.backlog.gone:
             return False
-        stuck = port.backlog.stuck(time.monotonic() - limits.client_handshake_seconds)
+        stuck = port.backlog.stuck(
+            time.monotonic() - (limits.full_handshake_seconds or limits.client_handshake_seconds)
+        )
         most = limits.client_connections
         if len(port.connections) >= most and len(stuck) > most // 8:
             return True

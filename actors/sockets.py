@@ -11,14 +11,12 @@ broke while its receive queue was full. The kernel looks for half-open connectio
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import re
 import socket as posix
 import stat
 import struct
 import sys
-import termios
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -325,6 +323,9 @@ def is_in_handshake(number: int, *, has_keys: bool) -> bool:
     state, sent_bytes, _ = _tcp_info(number)
     if state != _ESTABLISHED:
         return False
+    import fcntl  # not at the top, so that a system without it still gets a clear error
+    import termios
+
     with suppress(OSError):  # what is not acknowledged yet may have let the client in
         sent_bytes += int.from_bytes(fcntl.ioctl(number, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     return sent_bytes <= _GREETING_BYTES + (_WELCOME_BYTES if has_keys else 0)

@@ -60,7 +60,7 @@ class TransportLimits:
     # most is cut. This holds for tcp:// on Linux.
     unread_bytes: int = 128 << 20
     # A shorter time for a client's handshake while its port is full, so that refused clients soon try again.
-    # 0 means that there is none. This holds for tcp:// on Linux.
+    # 0 means that there is none. Except for tcp:// on Linux, it also holds while the port is not full.
     full_handshake_seconds: float = 0.0
 
 
