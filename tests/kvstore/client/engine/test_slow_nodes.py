@@ -261,3 +261,16 @@ def test_a_dead_connection_gives_way_to_a_slow_handshake():
     desk.core.links.all[0].is_advertised = True
     desk.pass_time(12.0)
     assert second in desk.wire.endpoints and sent.connection not in desk.wire.endpoints
+
+
+def test_a_watch_leaves_a_node_that_stalls_again_and_again():
+    desk, places = WatchDesk(), []
+    watch = desk.established()
+    for _ in range(3):
+        desk.renew_streams("a")
+        desk.run(0.05)
+        desk.mute = {"a"}
+        desk.run(1.6)
+        desk.mute = set()
+        places.append(desk.place_of(watch))
+    assert places[:2] == ["a", "a"] and places[2] != "a"
