@@ -270,7 +270,16 @@ def test_a_watch_leaves_a_node_that_stalls_again_and_again():
         desk.renew_streams("a")
         desk.run(0.05)
         desk.mute = {"a"}
-        desk.run(1.6)
+        desk.run(1.8)
         desk.mute = set()
         places.append(desk.place_of(watch))
     assert places[:2] == ["a", "a"] and places[2] != "a"
+
+
+def test_a_watch_stays_if_all_nodes_stall_again_and_again():
+    desk = WatchDesk()
+    watch = desk.established()
+    for _ in range(8):
+        stall(desk, 1.6)
+        desk.run(0.02)
+    assert desk.place_of(watch) == "a" and desk.core.counters["watch_moves"] == 0
