@@ -40,7 +40,7 @@ def test_no_frame_of_a_server_can_hurt(items: list[object], is_framed: bool, noi
         frames.append(protocol.encode_results(first, 1, blob))
         frames.append(b"\x01" + msgpack.packb([protocol.REFUSED, first, 2**62, *items[:4]]))
         desk.core.links.probe(desk.core.links.all[0], desk.now)
-        frames.append(protocol.encode_results(desk.core.links.all[0].connection.open_probes[0], 1, blob))
+        frames.append(protocol.encode_results(min(desk.core.links.all[0].connection.open_probes), 1, blob))
     for frame in frames:
         desk.receive(sent.connection, frame)
     if not call.done:
