@@ -75,6 +75,15 @@ def test_the_alarm_is_on_while_the_store_is_too_large_and_says_why() -> None:
 
 @pytest.fixture
 def small_quota(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes the quota count in bytes. The limits of Raft keep their sizes."""
+    raft_config = settings.NodeSettings.raft_config.fget
+
+    def usual_config(self: settings.NodeSettings) -> object:
+        with monkeypatch.context() as patch:
+            patch.setattr(settings, "MEBIBYTE", 1 << 20)
+            return raft_config(self)
+
+    monkeypatch.setattr(settings.NodeSettings, "raft_config", property(usual_config))
     monkeypatch.setattr(settings, "MEBIBYTE", 1)
     monkeypatch.setattr("kvstore.node.wiring.MEBIBYTE", 1)
 
