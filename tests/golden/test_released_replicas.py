@@ -11,16 +11,16 @@ from tests.raft.guard.processes import Processes
 @pytest.mark.parametrize("version", UPGRADABLE)
 def test_each_replica_is_upgraded_and_rolled_back_in_turn(tmp_path, version):
     old = unpack_program(tmp_path / "old", version)
-    with Processes(tmp_path, library=old) as replicas:
+    with Processes(tmp_path, source_tree=old) as replicas:
         for name in replicas.members:
             replicas.ask(name, "load")
-        for library in (ROOT, old, ROOT):
-            replicas.library = library
+        for tree in (ROOT, old, ROOT):
+            replicas.source_tree = tree
             for name in replicas.members:
                 replicas.place()
                 replicas.rest(name)
                 replicas.end(name, kills=name == "n2")
-                assert not (library is old and name == "n1") or list(tmp_path.glob("n1/wal/snapshot-*"))
+                assert not (tree is old and name == "n1") or list(tmp_path.glob("n1/wal/snapshot-*"))
                 replicas.start(name)
                 replicas.ask(name, "load")
         for name in replicas.members:
@@ -36,7 +36,7 @@ def test_each_replica_is_upgraded_and_rolled_back_in_turn(tmp_path, version):
 )
 def test_a_directory_that_release_7_has_fenced_wrongly_serves_again(tmp_path, habit, size):
     with Processes(
-        tmp_path, [habit], library=unpack_program(tmp_path / "old", "0.7.0"), size=size
+        tmp_path, [habit], source_tree=unpack_program(tmp_path / "old", "0.7.0"), size=size
     ) as replicas:
 
         def is_fenced_by_a_crash():
@@ -48,7 +48,7 @@ def test_a_directory_that_release_7_has_fenced_wrongly_serves_again(tmp_path, ha
         # That release takes a fingerprint only when it has time.
         assert any(is_fenced_by_a_crash() for _ in range(10))
         replicas.end()
-        replicas.library = ROOT
+        replicas.source_tree = ROOT
         replicas.start()
         replicas.place()
         replicas.check()

@@ -16,10 +16,10 @@ WAIT_SECONDS = 90
 
 
 class Processes:
-    """`library` and `habits` are those of the next start. `placed` counts the acknowledged commands."""
+    """`source_tree` and `habits` are those of the next start. `placed` counts the acknowledged commands."""
 
-    def __init__(self, path, habits=(), *, library=ROOT, size=3, seed=1):
-        self.path, self.habits, self.library = path, set(habits), library
+    def __init__(self, path, habits=(), *, source_tree=ROOT, size=3, seed=1):
+        self.path, self.habits, self.source_tree = path, set(habits), source_tree
         self.members = {f"n{n}": f"tcp://127.0.0.1:{port}" for n, port in enumerate(free_ports(size), 1)}
         self.running, self.placed, self._seeds = {}, 0, count(100 * seed)
 
@@ -30,7 +30,7 @@ class Processes:
                     [sys.executable, "-P", PROGRAM, json.dumps([name, self.members, sorted(self.habits)])],
                     cwd=self.path,
                     env=os.environ
-                    | {"PYTHONPATH": str(self.library), "PYTHONHASHSEED": str(next(self._seeds))},
+                    | {"PYTHONPATH": str(self.source_tree), "PYTHONHASHSEED": str(next(self._seeds))},
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,

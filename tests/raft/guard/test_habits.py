@@ -22,7 +22,7 @@ def test_a_program_that_has_served_serves_again(seed, tmp_path):
     rng, habit = Random(seed), HABITS[seed % len(HABITS)]
     replicas = Processes(tmp_path, [habit], size=rng.choice([3, 3, 3, 1]), seed=seed)
     if version := os.environ.get("ASSENT_RELEASE"):
-        replicas.library = unpack_program(tmp_path / "release", version)
+        replicas.source_tree = unpack_program(tmp_path / "release", version)
     names = list(replicas.members)
     events = [(names, True), (names, False), *(([rng.choice(names)], kills) for kills in (True, False))]
     with replicas:
