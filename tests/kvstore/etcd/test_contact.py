@@ -145,8 +145,9 @@ def test_a_client_that_reads_slowly_keeps_its_stream(quick_beats):
         for _ in range(2 * contact.STALLED_BEATS):
             proxy.proxy.contact._find_stalled()
         stream.can_read.set()
-        while (await stream.next()).header.revision < last:
+        while (revision := (await stream.next()).header.revision) < last:
             pass
+        assert revision == last
         stream.running.cancel()
 
     with_proxy(scenario)

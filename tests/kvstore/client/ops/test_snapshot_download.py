@@ -318,7 +318,7 @@ def test_content_of_no_store_is_not_believed() -> None:
 def test_a_lost_answer_to_close_is_no_failure() -> None:
     nodes = Nodes()
     nodes.fault = lambda _, request: DeadlineExceeded("") if isinstance(request, Close) else None
-    nodes.save(lambda data: None)
+    assert nodes.save(lambda data: None).revision == 6
 
 
 def test_a_path_has_a_whole_file_or_none(tmp_path: Path) -> None:
