@@ -75,7 +75,7 @@ COMMANDS = {
     "status": ("kvstore.cli.admin.status", "status", "Show the state of every node."),
     "health": ("kvstore.cli.admin.health", "health", "Say whether the cluster serves."),
     "doctor": ("kvstore.cli.admin.doctor", "doctor", "Say what is wrong with the cluster, and what to do."),
-    "clients": ("kvstore.cli.admin.clients", "clients", "Show who uses the cluster, the busiest first."),
+    "clients": ("kvstore.cli.admin.clients", "clients", "List the cluster's clients, busiest first."),
     "top": ("kvstore.cli.admin.health", "top", "Show live activity for all nodes."),
     "wal": ("kvstore.cli.admin.wal", "wal", "Inspect the log of a stopped node."),
     "bench": ("kvstore.cli.data.bench", "bench", "Measure the speed of puts and gets."),

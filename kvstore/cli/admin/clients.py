@@ -32,7 +32,7 @@ PATHS_HEADER: Final = ("PATH", "READS/S", "WRITES/S")
 @click.option("--user", metavar="NAME", help="Show only the clients of this user.")
 @click.pass_obj
 def clients(invocation: Invocation, user: str | None) -> None:
-    """Show who uses the cluster, the busiest first.
+    """List the cluster's clients, busiest first.
 
     The first table has a row for each program at each node, the second a row for each user. Rates are
     averages over five seconds. NAME and HOST are what a program says of itself, with its process id; ADDRESS
