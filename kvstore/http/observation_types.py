@@ -23,6 +23,7 @@ class SeenNode(NamedTuple):
     answer_seconds: float | None = None  # how long this took; None: it did not answer the latest request
     sync_seconds: float | None = None  # 99 % of its syncs in the last minute took no longer; None: unknown
     lost_share: float | None = None  # of the packets that its machine sent in the last seconds; None: unknown
+    extra_seconds: float = 0.0  # how much longer than usual the poll of this answer could wait for any node
 
 
 class Happening(NamedTuple):

@@ -163,7 +163,8 @@ class Observer:
 
     async def _ask(self, endpoint: str, expected: str) -> None:
         began_at = self._now()
-        seconds = ANSWER_SECONDS + 2 * self._lag_seconds
+        extra_seconds = 2 * self._lag_seconds
+        seconds = ANSWER_SECONDS + extra_seconds
         asked = asyncio.ensure_future(self._client.metrics(endpoint, timeout_seconds=seconds))
         # If the server stops before this is awaited, asyncio would log its failure as an error.
         asked.add_done_callback(lambda done: done.cancelled() or done.exception())
@@ -185,9 +186,8 @@ class Observer:
         if "tcp_sent_segments_total" in metrics:  # on Linux
             counts = metrics["tcp_sent_segments_total"], metrics["tcp_resent_segments_total"]
             lost_share = self._losses[name].note(*counts, answered_at)
-        self._seen[name] = SeenNode(
-            name, endpoint, status, metrics, answered_at, round(answer_seconds, 6), sync_seconds, lost_share
-        )
+        measured = round(answer_seconds, 6), sync_seconds, lost_share, extra_seconds
+        self._seen[name] = SeenNode(name, endpoint, status, metrics, answered_at, *measured)
 
     def _follow_members(self) -> None:
         """Adds members that other nodes reported, and forgets silent nodes that are no longer members."""

@@ -99,8 +99,9 @@ def _successor(silent: str, nodes: Sequence[SeenNode], now: float) -> str:
 
 
 def is_heard(node: SeenNode, now: float) -> bool:
-    """A node that answers slowly is also asked less often."""
-    return node.status is not None and now - node.answered_at <= SILENT_SECONDS + (node.answer_seconds or 0.0)
+    """A poll waits for its slowest node, so the quick ones are asked less often, too."""
+    extra_seconds = 0.0 if node.answer_seconds is None else max(node.answer_seconds, node.extra_seconds)
+    return node.status is not None and now - node.answered_at <= SILENT_SECONDS + extra_seconds
 
 
 def leader_of(nodes: Sequence[SeenNode], now: float) -> NodeStatus | None:

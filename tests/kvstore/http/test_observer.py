@@ -10,6 +10,7 @@ import pytest
 
 from kvstore.client import ClusterMismatch, DeadlineExceeded
 from kvstore.http.observer import FRESH_SECONDS, Observer
+from kvstore.http.problems import SILENT_SECONDS, is_heard
 from kvstore.http.rates import KEPT_SECONDS
 from kvstore.http.recent_events import MAX_ENDED
 from tests.kvstore.http.fake_nodes import ENDPOINTS, START, FakeNodes, status_of
@@ -46,6 +47,19 @@ def test_all_members_are_found_from_one_endpoint(nodes: FakeNodes) -> None:
     looks(nodes, observer, 1)
     assert {node.name: node.endpoint for node in observer.nodes} == dict(zip(("n1", "n2", "n3"), ENDPOINTS))
     assert all(node.answer_seconds is not None for node in observer.nodes)
+
+
+def test_quick_nodes_count_as_heard_while_the_next_poll_waits_for_a_slow_one(nodes: FakeNodes) -> None:
+    observer = observer_of(nodes)
+    observer._lag_seconds = 3.0
+    looks(nodes, observer, 1)
+    del nodes.statuses[ENDPOINTS[2]]
+    looks(nodes, observer, 1)
+    heard = [
+        [node.name for node in observer.nodes if is_heard(node, nodes.unix_time() + SILENT_SECONDS + waited)]
+        for waited in (3, 7)
+    ]
+    assert heard == [["n1", "n2"], []]
 
 
 def test_members_that_all_advertise_one_balancer_are_asked_by_name(nodes: FakeNodes) -> None:
