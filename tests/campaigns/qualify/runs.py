@@ -40,7 +40,8 @@ NEEDS = {
 def commands(seed):
     """Returns the arguments of make for each run."""
     drawn = {"MINUTES": 10, "SEED": seed, "FIRST": seed}
-    found = {"sim": ["sim", f"FIRST={seed}"], "lab": ["lab", "MINUTES=10", f"SEED={seed}"]}
+    # The simulator fails unless each kind of fault has occurred, and a hundred seeds can miss a rare one.
+    found = {"sim": ["sim", "SEEDS=300", f"FIRST={seed}"], "lab": ["lab", "MINUTES=10", f"SEED={seed}"]}
     for name, entry in ENTRIES.items():
         options = {option: value for option, value in drawn.items() if f"[{option}=" in entry}
         options.update(each.split("=") for each in OPTIONS.get(name, "").split())
