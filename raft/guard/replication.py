@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from math import inf
 from typing import Final, NamedTuple
 
 from actors import Address
@@ -107,8 +106,7 @@ class GuardedReplication(IntroducingReplication):
 
     def may_stop(self) -> bool:
         core = self._core
-        if proposals := self._slow_disk.take_due(inf):  # they came before the stop, so it waits for them
-            self._propose_put_off(proposals)
+        self._end_pause()
         if self._progress is None or self._progress[0] != self._known_indexes():
             self._progress = self._known_indexes(), self.now()
             self._commit_delay.end()

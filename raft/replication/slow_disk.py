@@ -19,6 +19,7 @@ SLOW_SYNC_SECONDS: Final = 0.1  # well above what the other actors may take of a
 PAUSE_SYNCS: Final = 0.125  # the pause after a slow sync, as a part of that sync
 MAX_PAUSE_SECONDS: Final = 0.3  # one long stall says nothing about the next sync
 VOTE_SYNCS: Final = 2  # a voter may have to finish another sync before it stores its vote
+MAX_VOTE_SECONDS: Final = 8.0  # after one long stall, a lost request for votes is still repeated soon
 
 
 class SlowDisk:
@@ -76,4 +77,5 @@ class SlowDisk:
 
         Otherwise each vote would come after the candidate has given up.
         """
-        return self._core.role is Role.CANDIDATE and now < self._synced_at + VOTE_SYNCS * self._sync_seconds
+        seconds = min(VOTE_SYNCS * self._sync_seconds, MAX_VOTE_SECONDS)
+        return self._core.role is Role.CANDIDATE and now < self._synced_at + seconds

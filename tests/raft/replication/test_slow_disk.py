@@ -5,7 +5,16 @@ from __future__ import annotations
 import pytest
 
 from actors import Address
-from raft.actor_messages import Campaign, CheckQuorumDue, Committed, Propose, Read, ReadReady, Refused
+from raft.actor_messages import (
+    Campaign,
+    CheckQuorumDue,
+    Committed,
+    Propose,
+    Read,
+    ReadReady,
+    Refused,
+    TransferLeadership,
+)
 from raft.core.messages import AppendResponse, HeartbeatResponse, PreVoteResponse, VoteResponse
 from raft.core.ready import Role
 from raft.replication.slow_disk import SlowDisk
@@ -160,3 +169,21 @@ def test_the_pause_after_one_long_stall_is_short() -> None:
     disk.note_sync(0.0, 90.0)
     assert disk.puts_off(proposal(2))
     assert disk.due_at() <= 90.0 + PAUSE_SECONDS
+
+
+def test_a_candidate_campaigns_again_soon_after_one_long_stall() -> None:
+    disk = SlowDisk(slow_candidate().core)
+    disk.note_sync(0.0, 90.0)
+    assert disk.awaits_votes(91.0) and not disk.awaits_votes(99.0)
+
+
+@pytest.mark.parametrize("step", ["stop", "transfer"])
+def test_a_proposal_that_was_put_off_is_not_overtaken(step: str) -> None:
+    node = slow_leader()
+    node.hear("a", proposal(2))
+    last_index = node.core.last_index
+    if step == "stop":
+        node.world.actor.may_stop()
+    else:
+        node.hear("a", TransferLeadership(3, "b"))
+    assert node.core.last_index == last_index + 1
