@@ -196,10 +196,13 @@ class RelayedLinks:
             elif is_long and self.gives_up_opening(link, now):
                 yield link, True
         for link in links.all:
-            # Even an advertised endpoint may be a forwarder, which has swallowed this handshake.
-            is_stuck = link.is_connecting and now - link.connection.opened_at >= timeouts.BUSY_SECONDS
-            if is_stuck and not link.connection.refused:
+            if self.is_stuck(link, now):
                 yield link, True
+
+    def is_stuck(self, link: Link, now: float) -> bool:
+        """Even an advertised endpoint may be a forwarder, which has swallowed this handshake."""
+        is_old = now - link.connection.opened_at >= timeouts.BUSY_SECONDS
+        return link.is_connecting and is_old and not link.connection.refused
 
     def gives_up_opening(self, link: Link, now: float) -> bool:
         """Decides that a load balancer may have chosen a node that hangs.

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import pytest
 from msgpack import packb
 
 from kvstore.client import State
-from kvstore.client.engine.timeouts import DEAD_SECONDS
+from kvstore.client.engine.timeouts import BUSY_SECONDS, DEAD_SECONDS
 from kvstore.client.engine.watches import Phase
+from kvstore.client.ops.kv import get_call
 from kvstore.protocol import OK, READ, STALE_READ, STATUS, WATCH_SILENCE_SECONDS, encode_results
-from kvstore.protocol.channels import reply_head
-from tests.kvstore.client.fake_wire import Desk
+from kvstore.protocol.channels import CHANNEL_BYTE, reply_head
+from tests.kvstore.client.fake_wire import Desk, endpoint_of
 from tests.kvstore.watch.watch_desk import WatchDesk
 
 NOT_FOUND = [OK, 2, 0, False, []]
@@ -283,3 +285,31 @@ def test_a_watch_stays_if_all_nodes_stall_again_and_again():
         stall(desk, 1.6)
         desk.run(0.02)
     assert desk.place_of(watch) == "a" and desk.core.counters["watch_moves"] == 0
+
+
+@pytest.mark.parametrize("is_balancer", [True, False])
+def test_a_watch_connects_to_its_balancer_anew_if_the_node_answers_only_probes(is_balancer):
+    desk = WatchDesk("a")
+    send = desk.wire.send
+    desk.wire.send = lambda connection, frame: frame.startswith(CHANNEL_BYTE) or send(connection, frame)
+    status = desk.status
+    changes = {"watch_id": 7} | ({"client_endpoint": "tcp://hidden:1"} if is_balancer else {})
+    desk.status = lambda name: status(name) | changes
+    desk.watch()  # its port never names the node, so the watch takes a channel, in which nothing comes
+    desk.run(0.1)
+    first = desk.connection("a")
+    desk.run(3 * WATCH_SILENCE_SECONDS)
+    assert desk.core.counters["watch_channels"]
+    assert (first not in desk.wire.endpoints) is is_balancer
+
+
+def test_a_call_to_one_endpoint_begins_a_swallowed_handshake_anew():
+    desk = Desk().started()
+    call = get_call("k", "local")
+    call.pinned = desk.core.links.pin(endpoint_of("b"))
+    call.pinned.is_advertised = True
+    desk.submit(call, 60.0)
+    desk.flush()
+    first = desk.connection("b")
+    desk.pass_time(BUSY_SECONDS + 0.5)
+    assert desk.connection("b") != first
