@@ -124,6 +124,12 @@ class FormerConnections:
         if (former := self._of(link)) is not None:
             self.close(former.connection.number)
 
+    def close_unawaited(self) -> None:
+        """Closes all but the handshakes that pinned calls wait for: a leader is of no use to those."""
+        for number, former in list(self.by_connection.items()):
+            if not (former.connection.connected_at is None and former.link.waiting):
+                self.close(number)
+
     def close_all(self) -> None:
         for number in list(self.by_connection):
             self.close(number)

@@ -171,6 +171,11 @@ class RelayedLinks:
         )
         return may_be_balancer and not (link.connection.refused or is_used)
 
+    def has_carried_answers(self, link: Link, now: float) -> bool:
+        """Tells whether another node has lately served a call, such as a renewal, through this link."""
+        carried = (each for each in self._by_node.values() if each.connection.relay_link is link)
+        return any(now - each.served_at < timeouts.BUSY_SECONDS for each in carried)
+
     def _is_nobody_reached(self) -> bool:
         """Tells whether all of the client's endpoints were tried, and no node has ever accepted it."""
         own = self._links.all[: len(self._links.configured)]

@@ -237,7 +237,8 @@ def test_writes_keep_their_order_if_their_connection_returns_and_its_node_is_dep
     assert [b"first" in body for body in desk.take_one().bodies] == [True, False]
 
 
-def test_a_channel_that_has_ended_is_not_opened_again():
+def relaying():
+    """Returns a desk that reaches only b, its link to b, and a link to a that passes through b."""
     desk = Desk("b")
     desk.wire.send = lambda connection, frame: True  # the desk cannot read the frames of channels
     links = desk.core.links
@@ -249,7 +250,12 @@ def test_a_channel_that_has_ended_is_not_opened_again():
     )
     relayed = links.relayed.link_to("a")
     links.open(relayed, desk.now, relay)
-    channel = relayed.connection.number
+    return desk, relay, relayed
+
+
+def test_a_channel_that_has_ended_is_not_opened_again():
+    desk, relay, relayed = relaying()
+    links, channel = desk.core.links, relayed.connection.number
     links.former.keep(relayed, desk.now)
     links.close(relayed)
     desk.receive(relay.connection.number, reply_head(channel))
@@ -303,7 +309,14 @@ def test_a_watch_connects_to_its_balancer_anew_if_the_node_answers_only_probes(i
     assert (first not in desk.wire.endpoints) is is_balancer
 
 
-def test_a_call_to_one_endpoint_begins_a_swallowed_handshake_anew():
+def test_a_link_counts_as_used_for_a_while_after_it_has_relayed_an_answer():
+    desk, relay, relayed = relaying()
+    links, relayed.served_at = desk.core.links, desk.now
+    assert links.relayed.has_carried_answers(relay, desk.now + BUSY_SECONDS / 2)
+    assert not links.relayed.has_carried_answers(relay, desk.now + 2 * BUSY_SECONDS)
+
+
+def test_a_call_to_one_endpoint_begins_a_silent_handshake_anew_and_keeps_the_old_one():
     desk = Desk().started()
     call = get_call("k", "local")
     call.pinned = desk.core.links.pin(endpoint_of("b"))
@@ -312,4 +325,4 @@ def test_a_call_to_one_endpoint_begins_a_swallowed_handshake_anew():
     desk.flush()
     first = desk.connection("b")
     desk.pass_time(BUSY_SECONDS + 0.5)
-    assert desk.connection("b") != first
+    assert desk.connection("b") != first and first in desk.wire.endpoints
