@@ -1,8 +1,9 @@
 """Makes the figures of three runs those that the pages show: `python -m bench.deployed.publish FILE…`.
 
-The speed of a machine changes from minute to minute, so the runs must be ten minutes apart. A page marks each
-table with two comments. A part that the runs did not measure keeps its figures. A fleet's
-rounds take minutes each, so one file of `python -m bench.deployed.fleet` is enough.
+The speed of a virtual machine can change between the two trials of a ratio, so each run counts with the
+median of its rounds. It also drifts, so the runs must be ten minutes apart. A page marks each table with two
+comments. A part that the runs did not measure keeps its figures. A fleet's rounds take minutes each, so one
+file of `python -m bench.deployed.fleet` is enough.
 """
 
 from __future__ import annotations
@@ -47,22 +48,22 @@ def with_figures(page: str, parts: dict[str, Part]) -> str:
 
 
 def merged(runs: list[Part]) -> Part:
-    """Returns one part with the rounds of all runs."""
+    """Returns one part with the median round of each run."""
     first = runs[0]
     if len(runs) == 1:
         return first
     rows = [
         replace(
             same[0],
-            ours=[one for row in same for one in row.ours],
-            base=[one for row in same for one in row.base],
+            ours=[one for row in same for one in row.middle.ours],
+            base=[one for row in same for one in row.middle.base],
         )
         for same in zip(*(run.rows for run in runs), strict=True)
     ]
-    about = first.circumstances.partition(" on ")[2]
+    rounds, _, about = first.circumstances.partition(" on ")
     return Part(
         first.peer,
-        f"Medians and ranges of {len(runs)} runs, at least ten minutes apart, on {about}",
+        f"{rounds} in each of {len(runs)} runs, at least ten minutes apart, on {about}",
         rows,
         [reason for run in runs for reason in run.left_out],
         sorted(at for run in runs for at in run.began_at),
@@ -98,7 +99,9 @@ def main(files: list[Path]) -> str | None:
     if any(len({tuple(row.name for row in run.rows) for run in same}) > 1 for same in runs.values()):
         return "these runs have different rows: give each the same --rows, or the same sizes"
     parts = {name: merged(same) for name, same in runs.items()}
-    if found := objections(parts):
+    all_rows = [row for same in runs.values() for run in same for row in run.rows]
+    failures = [f"{row.name}: {failure}" for row in all_rows for failure in row.failures]  # of any round
+    if found := objections(parts) or failures:
         return f"these runs cannot be published: {'; '.join(found)}"
     parts = (read_parts(PUBLISHED) if PUBLISHED.exists() else {}) | parts
     write_parts(parts, PUBLISHED)

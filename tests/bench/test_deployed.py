@@ -98,6 +98,16 @@ def test_only_three_runs_that_are_ten_minutes_apart_are_published():
     assert publish.objections({"own": of_runs(0, 600)}) and publish.objections({"own": of_runs(0, 600, 1100)})
 
 
+def test_one_odd_round_of_a_run_does_not_reach_the_published_range():
+    [row, *_] = (whole := read_parts(PUBLISHED)["own"]).rows
+
+    def run(*ratios):
+        ours = [replace(row.ours[0], rate=ratio) for ratio in ratios]
+        return replace(whole, rows=[replace(row, ours=ours, base=[replace(row.base[0], rate=1)] * 3)])
+
+    assert publish.merged([run(5, 1, 2), run(3, 3, 0.1)]).rows[0].ratios == [2, 3]
+
+
 def test_a_machine_without_tools_measures_what_it_can_and_names_the_rest(tmp_path):
     output = tmp_path / "rows.json"
     words = ["--seconds", "0.1", "--rows", "proxy single get", "own single get", "--output", str(output)]
