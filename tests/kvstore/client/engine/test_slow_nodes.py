@@ -284,6 +284,19 @@ def test_a_watch_leaves_a_node_that_stalls_again_and_again():
     assert places[:2] == ["a", "a"] and places[2] != "a"
 
 
+@pytest.mark.parametrize(("seconds", "moves"), [(1.8, 0), (WATCH_SILENCE_SECONDS + 0.4, 1)])
+def test_short_stalls_do_not_make_a_watch_start_over_at_the_only_node(seconds, moves):
+    desk = WatchDesk("a")
+    desk.established()
+    for silence_seconds in 1.8, 1.8, 1.8, seconds:
+        desk.renew_streams("a")
+        desk.run(0.05)
+        desk.mute = {"a"}
+        desk.run(silence_seconds)
+        desk.mute = set()
+    assert desk.core.counters["watch_moves"] == moves
+
+
 def test_a_watch_stays_if_all_nodes_stall_again_and_again():
     desk = WatchDesk()
     watch = desk.established()
