@@ -26,6 +26,7 @@ from tests.lab.faces import AsyncFace, BlockingFace, Face
 from tests.lab.workers import Follower, Holder, Owner, Room, Worker, Writer
 
 CLAIM_SECONDS = 1.0
+BETWEEN_WATCHES_SECONDS = 0.5
 
 
 class Keeper(Owner):
@@ -127,6 +128,12 @@ class Member(Keeper):
         lease.release()
 
 
+class Watcher(Follower):
+    async def _pause(self) -> None:
+        """Is short, because the judge counts the time between two watches as a delay of their events."""
+        await asyncio.sleep(self._random.uniform(0, BETWEEN_WATCHES_SECONDS))
+
+
 def break_connections() -> None:
     """Ends each TCP connection of this process, as a firewall or a load balancer does that restarts."""
     for connection in psutil.Process().net_connections("tcp"):
@@ -153,7 +160,7 @@ async def main(plan: Plan) -> None:
     watching = asyncio.create_task(watch_own_loop())
     patience, pool = plan.patience_seconds, ThreadPoolExecutor(32)
     room = Room(plan.notebook(), BASE.encode(), plan.first_revision, plan.pause_seconds, [patience], math.inf)
-    usual = [Writer, Holder, LeaseKeeper, LockKeeper, JobKeeper, JobWorker, Follower, Follower]
+    usual = [Writer, Holder, LeaseKeeper, LockKeeper, JobKeeper, JobWorker, Watcher, Watcher]
     kinds: list[Any] = {CROWD: [Member], SETTLED: [LockKeeper]}.get(plan.kind, usual)
     writers: list[asyncio.Task[None]] = []
     followers: list[asyncio.Task[None]] = []
@@ -166,7 +173,7 @@ async def main(plan: Plan) -> None:
         for number, kind in enumerate(kinds, client * len(kinds)):
             name = f"{plan.name}.{number}"
             worker = kind(face, room, name, Random(f"{plan.seed} {name}"))
-            (followers if kind is Follower else writers).append(asyncio.create_task(work(worker, room)))
+            (followers if kind is Watcher else writers).append(asyncio.create_task(work(worker, room)))
         await asyncio.sleep(0)
     await asyncio.to_thread(plan.wait_for_order, "stop")
     room.is_writing = False
