@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import subprocess
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,6 +21,7 @@ USERS = ("heavy", "quiet")  # a load that runs alone is that of the first
 CLIENT_PORT, PEER_PORT, WATCH_PORT, ETCD_PORT = 7001, 7101, 7201, 2379
 _ETCD_PEER_PORT = 2380
 _START_SECONDS = 60
+_WAKE_SECONDS = 1.0  # for the members to find each other again, and perhaps to elect a leader
 
 
 class Failed(Exception):
@@ -79,6 +81,18 @@ class Cluster:
     def ends_of_logs(self) -> str:
         logs = sorted(self.directory.glob("n*.log"))
         return "\n".join(f"{log.name}: {line}" for log in logs for line in log.read_text().splitlines()[-5:])
+
+
+def run_only(chosen: Cluster, clusters: Iterable[Cluster]) -> None:
+    """Lets one cluster run, and stops the processes of the others."""
+    for cluster in clusters:
+        for process in cluster.processes() if cluster is not chosen else ():
+            with contextlib.suppress(psutil.NoSuchProcess):  # its next trial reports it
+                process.suspend()
+    if stopped := [each for each in chosen.processes() if each.status() == psutil.STATUS_STOPPED]:
+        for process in stopped:
+            process.resume()
+        time.sleep(_WAKE_SECONDS)
 
 
 def _threads(process: psutil.Process) -> Iterator[tuple[int, float]]:

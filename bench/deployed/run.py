@@ -1,7 +1,8 @@
 """Measures Assent beside etcd, each on three encrypted hosts that a fourth one loads.
 
-Both clusters run, and are loaded in turn. So the two figures of a ratio are seconds apart, and a machine that
-changes its speed changes both. Each round has new clusters. What this machine lacks is left out, and the
+The clusters are loaded in turn. So the two figures of a ratio are seconds apart, and a machine that changes
+its speed changes both. The other cluster stands still meanwhile, because even an idle neighbour slows etcd's
+single calls, and hardly Assent's. Each round has new clusters. What this machine lacks is left out, and the
 result says so. The exit code is 1 if a goal is missed or an operation has failed.
 """
 
@@ -20,7 +21,7 @@ from datetime import date
 from pathlib import Path
 
 from bench.deployed import programs
-from bench.deployed.clusters import VOTERS, Assent, Cluster, Etcd, Failed, make_certificates
+from bench.deployed.clusters import VOTERS, Assent, Cluster, Etcd, Failed, make_certificates, run_only
 from bench.deployed.hosts import Host, NoNamespaces, isolated_hosts, loopback_hosts
 from bench.deployed.results import LAST_RUN, Measured, Part, write_parts
 from bench.deployed.rows import LEARNERS, ROWS, WARM_UP, Row, Side, Trial, beside_other, chosen_rows
@@ -105,6 +106,8 @@ def _one_turn(site: Site, trials: dict[Trial, str], seconds: float) -> Iterator[
         sides = dict.fromkeys(trial.side for trial in trials)
         clusters = {side: stack.enter_context(started(site, side)) for side in sides}
         for trial in sorted(trials, key=lambda each: (loads.index((each.load, each.heavy)), each.protocol)):
+            if trial.load.work != "idle":  # a cluster that has just woken is not idle
+                run_only(clusters[trial.side], clusters.values())
             figures = Runner(clusters[trial.side], site.go_load, seconds).run(trial)
             shown = f"{figures.rate:7.0f}/s, p50 {figures.p50_ms:7.1f} ms, {figures.cpu_us:7.0f} µs"
             failed = f", {figures.errors} FAILED" if figures.errors else ""

@@ -7,11 +7,13 @@ import signal
 import subprocess
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import psutil
 import pytest
 
 from bench.deployed import publish, tables
+from bench.deployed.clusters import run_only
 from bench.deployed.programs import ROOT
 from bench.deployed.results import PUBLISHED, Measured, Part, read_parts
 from bench.deployed.rows import FLEET_ROWS, ROWS, WATCHED
@@ -59,6 +61,20 @@ def test_a_table_says_if_other_work_has_disturbed_a_trial():
 def test_an_operation_counts_only_when_all_watchers_have_heard_of_it():
     assert Window(1.0, [1.0] * 100, 60, 0, "").operations(WATCHED) == 10
     assert Window(1.0, [1.0] * 100, 6000, 0, "").operations(WATCHED) == 100
+
+
+def test_only_the_cluster_that_is_measured_runs():
+    servers = [psutil.Popen(["sleep", "600"]) for _ in range(2)]
+    clusters = [SimpleNamespace(processes=lambda server=server: [server]) for server in servers]
+    try:
+        for chosen in 0, 1:
+            run_only(clusters[chosen], clusters)
+            assert os.WIFSTOPPED(os.waitpid(servers[1 - chosen].pid, os.WUNTRACED)[1])
+            assert servers[chosen].status() != psutil.STATUS_STOPPED
+    finally:
+        for server in servers:
+            server.kill()
+            server.wait()
 
 
 @pytest.mark.parametrize("page", publish.PAGES, ids=lambda page: str(page.relative_to(ROOT)))
