@@ -74,7 +74,8 @@ def fleet_headline(part: Part) -> str:
     for row in part.rows:
         if row.harm("ours") or row.harm("base"):
             ours, etcd = row.harm("ours") or "no harm", row.harm("base") or "no harm"
-            text += f"\n\nIn all rounds of *{row.name}*, Assent had “{ours}”, and etcd “{etcd}”."
+            counted = f"[Counted over all rounds](bench/README.md#a-fleet-of-programs) of *{row.name}*"
+            text += f"\n\n{counted}, Assent had “{ours}”, and etcd “{etcd}”."
     return text
 
 
