@@ -180,7 +180,7 @@ campaign-engines: $(VENV)/.test
 
 ## [STORIES=unit] A machine with its own kernel: the unit, and the chart under a real kubelet, lose
 ## power and fill their memory; about 25 minutes; needs root on Debian for x86-64, qemu-system-x86,
-## mmdebstrap, iproute2, openssh-client, micromamba and 6 GB
+## mmdebstrap, iproute2, openssh-client, micromamba, 6 GB and the whole history
 campaign-guest: $(VENV)/.test $(VENV)/chart/bin/helm
 	$(BIN)/python -m tests.campaigns.guest --cache $(VENV)/engines --programs $(VENV)/chart/bin $(STORIES)
 

@@ -3,15 +3,17 @@
 import configparser
 import fcntl
 import hashlib
+import itertools
 import platform
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.project.tree import ROOT
+from tests.project.tree import LAST_RELEASE, ROOT
 
 MAKING_SECONDS = 1800
 EXTRAS = ("bcrypt", "encryption", "http", "s3")
@@ -57,7 +59,7 @@ def system(root: Root, cache: Path) -> Path:
 
 
 def wheels(cache: Path) -> Path:
-    """Returns a folder with all that pip needs for Assent, in the versions of constraints.txt."""
+    """Returns a folder with all that pip needs for Assent, as pinned now and by the last release."""
     setup = configparser.ConfigParser()
     setup.read(ROOT / "setup.cfg")
     lists = [
@@ -65,8 +67,10 @@ def wheels(cache: Path) -> Path:
         *(setup["options.extras_require"][each] for each in EXTRAS),
     ]
     wanted = ["setuptools", *filter(None, "\n".join(lists).splitlines())]
-    recipe = repr((wanted, PYTHONS, (ROOT / "constraints.txt").read_text()))
-    return _kept(cache, "wheels", recipe, lambda folder: _download(wanted, folder))
+    earlier = subprocess.check_output(["git", "show", f"{LAST_RELEASE}:constraints.txt"], cwd=ROOT, text=True)
+    pins = [(ROOT / "constraints.txt").read_text(), earlier]
+    recipe = repr((wanted, PYTHONS, pins))
+    return _kept(cache, "wheels", recipe, lambda folder: _download(wanted, pins, folder))
 
 
 def _kept(cache: Path, name: str, recipe: str, make: Callable[[Path], None]) -> Path:
@@ -113,10 +117,13 @@ def _mirror() -> str:
     return mirrors[0]
 
 
-def _download(wanted: list[str], folder: Path) -> None:
+def _download(wanted: list[str], pins: list[str], folder: Path) -> None:
     kinds = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, OLDEST_GLIBC + 1))]
     command = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
-    command += ["--dest", str(folder), "--only-binary=:all:", "--constraint", str(ROOT / "constraints.txt")]
+    command += ["--dest", str(folder), "--only-binary=:all:"]
     command += [f"--platform={kind}_{platform.machine()}" for kind in kinds]
-    for python in PYTHONS:
-        subprocess.run([*command, "--python-version", python, *wanted], check=True, timeout=MAKING_SECONDS)
+    for text, python in itertools.product(pins, PYTHONS):
+        with tempfile.NamedTemporaryFile("w", suffix=".txt") as constraints:
+            print(text, file=constraints, flush=True)
+            chosen = ["--constraint", constraints.name, "--python-version", python]
+            subprocess.run([*command, *chosen, *wanted], check=True, timeout=MAKING_SECONDS)
