@@ -97,6 +97,15 @@ class Installation:
         restarted = [pod.name for name in wanted if (pod := self.pod(name)).restarts]
         assert not restarted, f"these nodes have ended by themselves: {restarted}"
 
+    def await_name(self, name):
+        """Waits until the name server has forgotten the address of the pod's predecessor."""
+        container = self.pod(name).container
+        asking = ["getent", "ahostsv4", f"{name}.assent.{self.namespace}.svc"]
+        wait_long_for(
+            f"the new address of {name}",
+            lambda: container.network.address in container.run(asking).stdout.split(),
+        )
+
     def await_doctor(self):
         def is_content():
             done = self.pod("assent-0").container.run(["assent", "doctor"])

@@ -44,6 +44,7 @@ class Backups:
     def _restore(self, path, state):
         own = self.own
         self._type(re.sub(r"/backup/\S+", path, example(REFERENCE, "restoreFrom=/backup/")))
+        own.await_name("assent-0")
         assert own.assent("get /shop/state") == f"{state}\n"
         # The stand-in would let several machines mount one volume.
         mounting = [
