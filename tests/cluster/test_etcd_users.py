@@ -80,6 +80,21 @@ def test_only_a_user_with_the_right_changes_members_and_saves_snapshots(tmp_path
 DENIED_OVER_HTTP = "403, code 7: etcdserver: permission denied"
 
 
+def test_with_keys_only_a_user_who_may_read_all_saves_a_snapshot(tmp_path: Path) -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with (
+        KeyedCluster(tmp_path, 1, ("--etcd", address)) as cluster,
+        Client(cluster.endpoints, keys=cluster.keys.root_client()) as client,
+    ):
+        for user, prefix in (("ann", "a"), ("reader", "")):
+            client.users.add(user, read_prefix=prefix)
+            client.users.set_password(user, hashed("secret"))
+        wait_until_served(url := f"http://{address}")
+        assert "blob" in answers(url, "as reader:secret maintenance/snapshot {}")[0]
+        [refusal] = answers(url, "as ann:secret maintenance/snapshot {}")
+        assert "permission denied" in refusal and "blob" not in refusal
+
+
 def test_a_user_goes_on_with_a_lease_that_an_administrator_has_imported(tmp_path: Path) -> None:
     ports = free_ports(2)
     old, new = (f"http://127.0.0.1:{port}" for port in ports)
