@@ -2,7 +2,7 @@
 
 The clusters are loaded in turn. So the two figures of a ratio are seconds apart, and a machine that changes
 its speed changes both. The other cluster stands still meanwhile, because even an idle neighbour slows etcd's
-single calls, and hardly Assent's. Each round has new clusters. What this machine lacks is left out, and the
+single gets, and hardly Assent's. Each round has new clusters. What this machine lacks is left out, and the
 result says so. The exit code is 1 if a goal is missed or an operation has failed.
 """
 
