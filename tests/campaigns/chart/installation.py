@@ -8,6 +8,7 @@ from pathlib import Path
 import yaml
 
 from tests.campaigns.chart.engine import wait_long_for
+from tests.campaigns.chart.services import CACHE_SECONDS
 from tests.docs.markdown import ROOT, blocks
 
 PAGE = ROOT / "docs/containers.md"
@@ -104,6 +105,7 @@ class Installation:
         wait_long_for(
             f"the new address of {name}",
             lambda: container.network.address in container.run(asking).stdout.split(),
+            2 * CACHE_SECONDS,
         )
 
     def await_doctor(self):
