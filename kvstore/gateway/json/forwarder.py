@@ -2,7 +2,7 @@
 
 Each connection gets a channel of the relay, in which the leader sees binary requests of that client. A write
 stays among this node's pending frames, which bound it and give it a deadline. No write waits for a leader,
-and none is sent twice.
+and none is sent twice. The writes that a connection sends in one turn share a frame.
 """
 
 from __future__ import annotations
@@ -12,12 +12,14 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
+import msgpack
+
 from actors.envelopes import split_envelope, with_envelope
 from kvstore import protocol
 from kvstore.gateway.admission.gate import Gate
 from kvstore.gateway.admission.lease_renewals import is_renewal
 from kvstore.gateway.json import rendering
-from kvstore.gateway.json.operations import JsonRequest
+from kvstore.gateway.json.operations import TIMEOUT_SECONDS, JsonRequest
 from kvstore.gateway.pending_requests import PendingFrame, PendingFrames
 from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
 from kvstore.gateway.relay import Relay
@@ -25,16 +27,24 @@ from kvstore.gateway.replies import Replies
 from kvstore.protocol import channels
 from raft.actor_messages import Reason
 
-TIMEOUT_SECONDS: Final = 5  # of every request in JSON
+# Of the writes that share a frame to the leader.
+BATCH_WRITES: Final = 256
+BATCH_BYTES: Final = 64 << 10
 PATIENCE_SECONDS: Final = 0.5  # for the leader's own answer, which says more than a timeout here
 _LEADER_LOST: Final = Cause(protocol.OUTCOME_UNKNOWN, "the connection to the leader broke before it answered")
+_pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
 
 
 @dataclass(slots=True)
 class _Route:
+    name: bytes  # of the connection, as the relay knows it
     channel: int
     leader: str
-    tickets: set[int] = field(default_factory=set)  # of open writes; they are their request ids, too
+    tickets: dict[int, int] = field(default_factory=dict)  # of open writes, by rising request id
+    next_id: int = 1
+    batch: list[bytes] = field(default_factory=list)  # the newest writes, which are not sent yet
+    batch_bytes: int = 0
+    session_id: int = 0  # of the batch: the leader records the author of one session for each frame
 
 
 class Forwarder:
@@ -55,42 +65,72 @@ class Forwarder:
         self._is_open = is_open
         self._routes: dict[bytes, _Route] = {}  # by connection
         self._channels = count(1)
+        self._unsent: list[_Route] = []  # all that have a batch
         relay.on_own_reply = self._on_reply
 
-    def take(self, frame: PendingFrame, body: bytes, payload: bytes, now: float) -> bool:
-        """Forwards or refuses a write. Returns False if it is left to this node."""
+    def take(self, frame: PendingFrame, request: JsonRequest, payload: bytes, now: float) -> bool:
+        """Forwards a write at the next flush, or refuses it. Returns False if it is left to this node."""
         leader, connection = self._gate.leader_id, frame.caller.connection
         route = self._routes.get(connection)
         if route is not None and route.leader != leader:
             # The former leader may be elected again, and apply its writes after this one.
-            if any(map(self._pending.get, route.tickets)):
+            if any(map(self._pending.get, route.tickets.values())):
                 self._replies.refuse(frame, CAUSES[Reason.NO_LEADER])
                 return True
             del self._routes[connection]
             route = None
-        if self._gate.is_leader or leader is None or not self._relay.reaches(leader):
+        if self._gate.is_leader or leader is None:
             return False
-        if self._admit(frame, body, payload, now):
+        if not (route and route.batch) and not self._relay.reaches(leader):
+            return False
+        if self._admit(frame, request.body, payload, now):
             if route is None:
-                route = self._routes[connection] = _Route(next(self._channels), leader)
+                route = _Route(with_envelope(connection, []), next(self._channels), leader)
+                self._routes[connection] = route
             frame.expires_at += PATIENCE_SECONDS
-            route.tickets.add(ticket := self._pending.add(frame))
-            request = protocol.encode_request(protocol.WRITE, ticket, TIMEOUT_SECONDS * 1000, [body])
-            head = channels.request_head(route.channel, leader)
-            self._relay.take(with_envelope(connection, []), head + request)
+            self._add(route, self._pending.add(frame), request)
         return True
+
+    def flush(self) -> None:
+        for route in self._unsent:
+            self._send(route)
+        self._unsent.clear()
+
+    def _add(self, route: _Route, ticket: int, request: JsonRequest) -> None:
+        body = request.body
+        goes_alone = not request.session_id and is_renewal([body])  # only then does the leader prefer it
+        is_full = len(route.batch) >= BATCH_WRITES or route.batch_bytes + len(body) > BATCH_BYTES
+        if goes_alone or is_full or request.session_id != route.session_id:
+            self._send(route)
+        if not route.batch:
+            self._unsent.append(route)
+        route.tickets[route.next_id], route.session_id = ticket, request.session_id
+        route.next_id += 1
+        route.batch.append(body)
+        route.batch_bytes += len(body)
+        if goes_alone:
+            self._send(route)
+
+    def _send(self, route: _Route) -> None:
+        bodies, route.batch, route.batch_bytes = route.batch, [], 0
+        if bodies:
+            first, oldest = route.next_id - len(bodies), next(iter(route.tickets))
+            frame = protocol.encode_request(protocol.WRITE, first, TIMEOUT_SECONDS * 1000, bodies, oldest)
+            self._relay.take(route.name, channels.request_head(route.channel, route.leader) + frame)
 
     def follow(self, leader: str, now: float) -> None:
         """A leader that has been replaced answers at once, unless it is frozen or cut off."""
         for route in self._routes.values():
             if route.leader != leader:
-                for frame in filter(None, map(self._pending.get, route.tickets)):
+                for frame in filter(None, map(self._pending.get, route.tickets.values())):
                     frame.expires_at = min(frame.expires_at, now + PATIENCE_SECONDS)
 
     def tend(self) -> None:
         """Forgets writes that have timed out, and connections that have ended."""
         for connection, route in list(self._routes.items()):
-            route.tickets = set(filter(self._pending.get, route.tickets))
+            route.tickets = {
+                number: each for number, each in route.tickets.items() if self._pending.get(each)
+            }
             if not route.tickets and not self._is_open(connection):
                 del self._routes[connection]
 
@@ -114,22 +154,30 @@ class Forwarder:
             self._pass_on(route, protocol.decode_reply(payload))
         except ValueError:  # mostly the empty frame that ends a channel
             del self._routes[connection]
-            for frame in filter(None, map(self._pending.remove, sorted(route.tickets))):
+            for frame in filter(None, map(self._pending.remove, route.tickets.values())):
                 self._replies.refuse(frame, _LEADER_LOST)
 
     def _pass_on(self, route: _Route, reply: protocol.Results | protocol.Refusal) -> None:
-        """The leader has counted this request already. Raises ValueError."""
-        ticket = reply.first_request_id
-        if ticket not in route.tickets or (frame := self._pending.get(ticket)) is None:
-            return
-        assert type(frame.request) is JsonRequest
-        if isinstance(reply, protocol.Refusal):
-            text = rendering.failure(reply.code, reply.message)
-        else:
-            try:
-                text = b"".join(rendering.answer(frame.request.render, reply.blob))
-            except (LookupError, *protocol.UNPACK_ERRORS):
-                raise ValueError("this is no result of that request") from None
-        route.tickets.remove(ticket)
-        self._pending.remove(ticket)
-        self._replies.json.send(frame.connection, frame.caller, text + frame.request.tail)
+        """The leader has counted these requests already. Raises ValueError."""
+        first, size = reply.first_request_id, reply.request_count
+        if size > BATCH_WRITES:
+            raise ValueError("no frame has that many requests")
+        results = [] if isinstance(reply, protocol.Refusal) else _split(reply.blob, size)
+        for place in range(size):
+            if (frame := self._pending.get(route.tickets.get(first + place, 0))) is None:
+                continue
+            assert type(frame.request) is JsonRequest
+            if isinstance(reply, protocol.Refusal):
+                text = rendering.failure(reply.code, reply.message)
+            else:
+                try:
+                    text = b"".join(rendering.answer(frame.request.render, results[place]))
+                except (LookupError, *protocol.UNPACK_ERRORS):
+                    raise ValueError("this is no result of that request") from None
+            self._pending.remove(route.tickets.pop(first + place))
+            self._replies.json.send(frame.connection, frame.caller, text + frame.request.tail)
+
+
+def _split(blob: bytes, size: int) -> list[bytes]:
+    """Returns each result, still packed. Raises ValueError."""
+    return [blob] if size == 1 else [*map(_pack, protocol.split_results(blob, size))]

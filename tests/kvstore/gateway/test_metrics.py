@@ -85,6 +85,12 @@ def watch(cluster: MemoryCluster, leader: str) -> None:
     put(cluster, leader)
 
 
+def wait_for_change(cluster: MemoryCluster, leader: str) -> None:
+    client = cluster.network.connect_client(f"ipc:///memory/{leader}/client", KEYS.root().public)
+    client.send(b'{"op":"changes","key":"/quiet","after_revision":1,"wait":60}')
+    cluster.run(0.1)
+
+
 def watch_without_room(cluster: MemoryCluster, leader: str) -> None:
     applier = cluster.systems[leader]._by_name["applier"].actor
     assert isinstance(applier, StoreApplier)
@@ -197,6 +203,7 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
         "watch_messages_total": 1,
         "watch_streams": 1,
     },
+    wait_for_change: {"watch_waits": 1},
     watch_without_room: {"watch_dropped_total": 1},
     lose_quorum: {"lost_frames_total": 1, "peer_lag_entries": 2, "raft_proposals_pending": 1},
     lose_quorum_for_long: {

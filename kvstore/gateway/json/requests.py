@@ -1,0 +1,116 @@
+"""Takes the requests in JSON: checks which cluster they mean, and forwards them or passes them on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from actors import Actor
+from kvstore import protocol
+from kvstore.gateway.admission.gate import Gate
+from kvstore.gateway.callers import Caller
+from kvstore.gateway.json.forgotten_sessions import ForgottenSessions
+from kvstore.gateway.json.forwarder import Forwarder
+from kvstore.gateway.json.operations import (
+    TIMEOUT_SECONDS,
+    JsonRequest,
+    Mistake,
+    complete_opening,
+    translate,
+)
+from kvstore.gateway.json.rendering import FOREIGN_SESSION, WRONG_CLUSTER
+from kvstore.gateway.json.sessions import cluster_name
+from kvstore.gateway.json.waiting import Waits
+from kvstore.gateway.overview import Sources
+from kvstore.gateway.pending_requests import PendingFrame
+from kvstore.gateway.refusals import CAUSES
+from kvstore.gateway.replies import Replies
+from raft.actor_messages import Propose, Reason
+
+_NO_NAME_YET: Final = CAUSES[Reason.NO_LEADER]
+
+
+class JsonRequests:
+    """Owned by the gateway. Its reception calls `take` for some frames, and then `flush`."""
+
+    def __init__(
+        self,
+        host: Actor,
+        cluster_id: int,
+        sources: Sources,
+        gate: Gate,
+        replies: Replies,
+        forwarder: Forwarder,
+        *,
+        pass_on: Callable[[PendingFrame, list[bytes], float], None],
+        reschedule: Callable[[], None],
+    ) -> None:
+        """`pass_on` takes a read or write, as if it had come in the binary protocol."""
+        self._host = host
+        self._cluster_id = cluster_id
+        self._sources = sources
+        self._gate = gate
+        self._replies = replies
+        self._pass_on = pass_on
+        self.forwarder = forwarder
+        self.waits = Waits(sources, replies, pass_on, reschedule)
+        self._forgotten = ForgottenSessions(sources.json_sessions_beyond)
+        self._cluster = ""  # its name, kept until the next flush
+
+    def take(
+        self, connection: bytes, caller: Caller, payload: bytes, status_frames: list[PendingFrame], now: float
+    ) -> None:
+        request = translate(payload)
+        if isinstance(request, Mistake):
+            caller.received_bytes += len(payload)
+            self._replies.json.refuse_mistake(connection, caller, request)
+            return
+        kind, expires_at = request.kind, now + TIMEOUT_SECONDS
+        is_write = kind == protocol.WRITE
+        frame = PendingFrame(
+            connection, 0, 1, 1, len(payload), expires_at, is_write, kind, now, caller, request
+        )
+        needs_name = request.cluster or request.session_cluster or not request.body
+        if needs_name and not self._admit_to_cluster(frame, request):
+            caller.received_bytes += len(payload)
+            return
+        if kind == protocol.STATUS:
+            caller.received_bytes += len(payload)
+            status_frames.append(frame)
+            return
+        if not request.body:
+            complete_opening(request, self._cluster, self._sources.random_bytes)
+        if is_write and self.forwarder.take(frame, request, payload, now):
+            return
+        if request.wait is None or self.waits.admit(frame, request, request.wait, now):
+            request.body = caller.tag + request.body
+            self._pass_on(frame, [request.body], now)
+
+    def flush(self) -> None:
+        self._cluster = ""
+        self.forwarder.flush()
+
+    def tend(self, now: float) -> None:
+        self.forwarder.tend()
+        self.waits.tend(self._gate.out_of_service)
+        self._replies.json.tend(now)
+        if self._gate.is_leader and (closings := self._forgotten.closings(now)):
+            self._host.hand_over("replication", Propose([], [], closings))
+
+    def stop(self) -> None:
+        self.waits.tend(CAUSES[Reason.SHUTTING_DOWN])
+        self._replies.json.stop()
+
+    def _admit_to_cluster(self, frame: PendingFrame, request: JsonRequest) -> bool:
+        """Refuses a request unless this node knows its cluster's name, and the request names no other."""
+        if not self._cluster and (origin := self._sources.origin()):
+            self._cluster = cluster_name(self._cluster_id, origin)
+        names = "", self._cluster
+        if self._cluster and request.cluster in names and request.session_cluster in names:
+            return True
+        if self._gate.out_of_service or not self._cluster:  # such a node may itself be the one that is wrong
+            self._replies.refuse(frame, self._gate.out_of_service or _NO_NAME_YET)
+        else:
+            text = FOREIGN_SESSION if request.cluster in names else WRONG_CLUSTER
+            self._replies.json.send_result(frame, request, text + request.tail)
+        return False

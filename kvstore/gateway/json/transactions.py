@@ -1,0 +1,58 @@
+"""Translates the conditions and steps of a `txn` in JSON. Pure. Mistakes raise ValueError."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from kvstore import protocol
+from kvstore.gateway.json.parsing import convert_fields
+
+_TARGETS: Final = {
+    "version": protocol.COMPARE_VERSION,
+    "create_revision": protocol.COMPARE_CREATE,
+    "mod_revision": protocol.COMPARE_MOD,
+    "value": protocol.COMPARE_VALUE,
+    "lease": protocol.COMPARE_LEASE,
+}
+_RELATIONS: Final = {
+    "=": protocol.EQUAL,
+    "!=": protocol.NOT_EQUAL,
+    "<": protocol.LESS,
+    ">": protocol.GREATER,
+}
+# The required fields and the optional ones.
+_STEPS: Final = {
+    "put": (["key", "value"], ["lease"]),
+    "delete": (["key"], []),
+    "delete_prefix": (["prefix"], []),
+}
+
+
+def condition(fields: dict[str, Any]) -> tuple[Any, ...]:
+    if fields.get("value", "") is None:
+        raise ValueError("value is null; the condition for a missing key is mod_revision 0")
+    if type(relation := fields.pop("compare", "=")) is not str or relation not in _RELATIONS:
+        raise ValueError("compare must be =, !=, < or >")
+    convert_fields("a condition", fields, ["key"], [*_TARGETS, "compare"])
+    key = fields.pop("key")
+    if len(fields) != 1:
+        raise ValueError(f"each condition in when has exactly one of {', '.join(_TARGETS)}")
+    [(target, operand)] = fields.items()
+    if target == "value" and relation != "=":  # != would fail for a missing key, and "9" is above "10"
+        raise ValueError("a value can only be compared with =; get the key, and compare its mod_revision")
+    return _TARGETS[target], _RELATIONS[relation], key, b"", operand
+
+
+def step(fields: dict[str, Any]) -> tuple[Any, ...]:
+    if type(op := fields.pop("op", None)) is not str or op not in _STEPS:
+        raise ValueError(f"in then, op must be one of {', '.join(_STEPS)}")
+    convert_fields(f"{op} in a txn", fields, *_STEPS[op])
+    if op == "put":
+        return protocol.PUT, fields["key"], fields["value"], fields.get("lease", 0), 0
+    return (protocol.DELETE, fields["key"], b"", 0) if op == "delete" else prefix_deletion(fields["prefix"])
+
+
+def prefix_deletion(prefix: bytes) -> tuple[Any, ...]:
+    if not prefix:
+        raise ValueError("prefix is empty, which would delete all keys")
+    return protocol.DELETE, *protocol.prefix_range(prefix), 0
