@@ -24,7 +24,7 @@ from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import KeyPair
 from actors.drop_counters import Counters
 from actors.envelopes import ENVELOPE_MARK, split_envelope
-from actors.origins import address_at, descriptor_of, is_generated
+from actors.origins import descriptor_of, is_generated
 from actors.port import Frames, Port
 from actors.publisher import Publisher
 from actors.sockets import Socket
@@ -93,9 +93,8 @@ class KeyedPort(Port):
     def is_open(self, connection: bytes) -> bool:
         return connection[:HANDLE_BYTES] in self.connections.handles
 
-    def address_of(self, connection: bytes) -> str:
-        descriptor = self.connections.descriptor_of(connection)
-        return "" if descriptor is None else address_at(descriptor)
+    def descriptor_of(self, connection: bytes) -> int | None:
+        return self.connections.descriptor_of(connection)
 
     def send_frame(self, connection: bytes, payload: bytes, counters: Counters) -> bool:
         if connection[:HANDLE_BYTES] not in self.connections.handles:

@@ -13,6 +13,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from actors.envelopes import split_envelope
+from actors.outflow import Outflow
 from kvstore.protocol.clients import ClientLoad, Program
 from kvstore.protocol.limits import NO_USER, Bound
 from kvstore.protocol_codes import TAG_BYTES, USER_TAG
@@ -75,6 +76,7 @@ class Caller:
         "connection",
         "is_acting",
         "key",
+        "outflow",
         "program",
         "reads",
         "received_bytes",
@@ -95,6 +97,7 @@ class Caller:
         self.is_acting = False  # its connection has no user, and acts for one
         self.user = self.key = ""  # names
         self.program = Program()
+        self.outflow = Outflow()  # all callers of a connection share it; see `send_queues.py`
         self.report: tuple[float, list[ClientLoad], list[Bound]] | None = None  # of an etcd proxy, and when
         self.reads = self.writes = self.received_bytes = self.sent_bytes = self.refused = 0
 
@@ -176,7 +179,7 @@ class Callers:
         caller = self._callers.get(proxy.connection + tag)
         if caller is None:
             caller = Caller(proxy.tenant, proxy.connection, proxy.address)
-            caller.is_acting, caller.program = True, proxy.program
+            caller.is_acting, caller.program, caller.outflow = True, proxy.program, proxy.outflow
             self._name(caller, int.from_bytes(tag[len(USER_TAG) :], "big"))
             self._callers[proxy.connection + tag] = caller
         return caller

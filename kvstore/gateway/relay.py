@@ -184,7 +184,11 @@ class Relay:
             return
         channel.returned += 1
         self._confirm(channel, message.taken)
-        self._reply(channel.connection, channels.reply_head(channel.id) + message.frame)
+        reply = channels.reply_head(channel.id) + message.frame
+        if (caller := self._callers.get(channel.connection)) is None:  # this node's own channel
+            self._reply(channel.connection, reply)
+        elif not self._connections.pass_back(caller, reply):
+            self._end(channel)
 
     def _reply(self, connection: bytes, payload: bytes) -> None:
         send = self.on_own_reply if has_envelope(connection) else self._connections.send

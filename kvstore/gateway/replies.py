@@ -14,7 +14,8 @@ from kvstore.gateway.json.operations import JsonRequest
 from kvstore.gateway.metrics import RequestMeter
 from kvstore.gateway.overview import Overview
 from kvstore.gateway.pending_requests import PendingFrame
-from kvstore.gateway.refusals import NO_MEMORY, UNCONFIRMED, Cause, limit_cause
+from kvstore.gateway.refusals import NO_MEMORY, UNCONFIRMED, UNREAD, Cause, limit_cause
+from kvstore.gateway.send_queues import ALWAYS_BYTES, may_queue, note_queued
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
 from kvstore.gateway.wrong_types import SEARCHED_BYTES, explained, find_bad_request
 from kvstore.protocol.command_decoding import error_result
@@ -58,10 +59,14 @@ class Replies:
         if find_bad_request(results, 0, SEARCHED_BYTES if size > 1 else 3) and frame.kind in OF_STORE:
             assert isinstance(request, protocol.Request)
             results = explained(results, request, first)
-        if len(results) >= LARGE_REPLY_BYTES and not self._admit_large(frame, first, size, len(results)):
-            return
+        is_large = len(results) >= LARGE_REPLY_BYTES
+        if is_large or caller.outflow.waiting_bytes > ALWAYS_BYTES:
+            admit = self._admit_large if is_large else self._admit_small
+            if not admit(frame, first, size, len(results)):
+                return
         reply = protocol.encode_results(first, size, results)
-        self._send(frame.connection, reply)
+        if self._send(frame.connection, reply) and not is_large:
+            note_queued(self._overview.sources, caller, len(reply))
         self._meter.answered[frame.kind] += size
         self._meter.sent_bytes += len(reply)
         caller.sent_bytes += len(reply)
@@ -83,7 +88,7 @@ class Replies:
             self.json.refuse(frame, frame.request, cause)
             return
         first = frame.first_request_id + frame.count - frame.remaining
-        self.send_refusal(frame.connection, first, frame.remaining, cause, frame.kind)
+        self._refuse_some(frame, first, frame.remaining, cause)
 
     def refuse_overloaded(self, frame: PendingFrame, cause: Cause) -> None:
         self._counters["refused_overloaded"] += frame.remaining
@@ -95,29 +100,43 @@ class Replies:
         self._meter.refused[kind, protocol.OVERLOADED] += count
 
     def send_refusal(self, connection: bytes, first: int, count: int, cause: Cause, kind: int) -> None:
+        self._reply(connection, self._refusal(first, count, cause, kind))
+
+    def _refuse_some(self, frame: PendingFrame, first: int, count: int, cause: Cause) -> None:
+        if self._reply(frame.connection, refusal := self._refusal(first, count, cause, frame.kind)):
+            note_queued(self._overview.sources, frame.caller, len(refusal))
+
+    def _refusal(self, first: int, count: int, cause: Cause, kind: int) -> bytes:
         self._meter.refused[kind, cause.code] += count
-        self._reply(
-            connection, protocol.encode_refused(first, count, cause.code, cause.text, *self._leader())
-        )
+        return protocol.encode_refused(first, count, cause.code, cause.text, *self._leader())
 
     def _admit_large(self, frame: PendingFrame, first: int, count: int, size_bytes: int) -> bool:
         """Sends a refusal in place of a large answer for which there is no room."""
         unread, now, text = self.unread, self._host.now(), UNCONFIRMED
         if not frame.is_write and not self._overview.sources.has_memory_for(size_bytes, 0):
             self._counters["refused_overloaded"] += count
-            self.send_refusal(frame.connection, first, count, NO_MEMORY, frame.kind)
+            self._refuse_some(frame, first, count, NO_MEMORY)
             return False
         if unread.admit(frame.caller, first + count - 1, size_bytes, now, frame.connection):
             return True
         if not unread.is_behind(frame.caller.connection, size_bytes):
             bound = self._overview.reached("unread_bytes", unread.total_bytes, unread.max_total_bytes, now)
             text = limit_cause(bound).text
+        self._refuse_unread(frame, first, count, text)
+        return False
+
+    def _admit_small(self, frame: PendingFrame, first: int, count: int, size_bytes: int) -> bool:
+        if may_queue(self._overview.sources, frame.caller, size_bytes):
+            return True
+        self._refuse_unread(frame, first, count, UNREAD.text)
+        return False
+
+    def _refuse_unread(self, frame: PendingFrame, first: int, count: int, text: str) -> None:
         self._counters["refused_unconfirmed"] += count
         frame.caller.refused += count
         cause = Cause(protocol.OUTCOME_UNKNOWN if frame.is_write else protocol.OVERLOADED, text)
-        self.send_refusal(frame.connection, first, count, cause, frame.kind)
-        return False
+        self._refuse_some(frame, first, count, cause)
 
-    def _reply(self, connection: bytes, reply: bytes) -> None:
+    def _reply(self, connection: bytes, reply: bytes) -> bool:
         self._meter.sent_bytes += len(reply)
-        self._send(connection, reply)
+        return self._send(connection, reply)

@@ -2,8 +2,8 @@
 
 ZeroMQ bounds its queues in frames, and a frame may have megabytes. A client that reads large ranges therefore
 confirms in its requests which answers it has received. A client that confirms nothing gets only a bounded
-number of bytes. Pure bookkeeping: knows connections, request ids and sizes. Small replies are not counted,
-because the bound on frames is enough for them.
+number of bytes. Pure bookkeeping: knows connections, request ids and sizes. `send_queues.py` bounds the small
+replies.
 
 A client confirms its last answer only with its next request, which may never come. So when room is short, the
 replies of a connection that has ended or has long been silent count as read.
@@ -56,6 +56,9 @@ class UnreadReplies:
         self._bytes_of: Counter[bytes] = Counter()  # by connection, envelopes included
         self._searched_at = float("-inf")  # for connections that have ended
         self.total_bytes = 0  # the sum over _unread
+
+    def bytes_of(self, connection: bytes) -> int:
+        return self._bytes_of[connection]
 
     def is_behind(self, connection: bytes, size_bytes: int) -> bool:
         """Tells whether this connection has to confirm first. Its only reply may have any size."""
