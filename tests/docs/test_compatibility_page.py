@@ -17,5 +17,5 @@ def test_the_table_has_the_modules_whose_interface_is_recorded() -> None:
 
 
 def test_the_releases_to_upgrade_from_are_those_that_are_tested() -> None:
-    named = set(re.findall(r"\b0\.\d+\b", section(PAGE, "Upgrades")))
+    named = set(re.findall(r"\b\d\.\d+\b", section(PAGE, "Upgrades").partition(" from ")[2]))
     assert named == {version.removesuffix(".0") for version in UPGRADABLE}

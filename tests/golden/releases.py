@@ -16,7 +16,8 @@ source, and record what it offers and stores:
 Name the release as `LAST` here, with its cluster version, and list in `UPGRADABLE` the releases from which
 users upgrade directly. Name its commit as `LAST_RELEASE` in `tests/project/tree.py`, from which the campaigns
 `chart` and `engines` upgrade. Add it to the versions in `test_released_node.py`. Keep the source of the
-previous release, because its clients are still tested.
+previous release, because its clients are still tested. `test_released_zeromq.py` says how the programs that
+users copy for plain ZeroMQ are recorded.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from __future__ import annotations
 from pathlib import Path
 from shutil import unpack_archive
 
-LAST = "0.9.0"
-UPGRADABLE = "0.6.0", "0.7.0", "0.8.0", LAST
+LAST = "1.0.0"
+UPGRADABLE = "0.6.0", "0.7.0", "0.8.0", "0.9.0", LAST
 LAST_CLUSTER_VERSION = 5  # the newest that they know
 PROGRAM = Path(__file__).with_name(f"program-{LAST}.zip")
 

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-LAST_RELEASE = "3292455b"  # the commit of 0.9, from which the campaigns upgrade
+LAST_RELEASE = "eda4b16b"  # the commit of 1.0, from which the campaigns upgrade
 PACKAGES = ("actors", "raft", "kvstore", "assentd")
 
 

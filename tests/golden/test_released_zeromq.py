@@ -1,0 +1,128 @@
+"""The programs that users copied from the guide of 1.0 to plain ZeroMQ work with the present nodes.
+
+They were recorded with this command, and are never edited:
+
+    git archive -9 -o tests/golden/zeromq-1.0.0.zip eda4b16b docs/zeromq.md examples/plain_zeromq.mjs
+
+The test shares no helper with that of the present guide, which may change.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+from zipfile import ZipFile
+
+import pytest
+
+from kvstore.client import Client
+from kvstore.key_files import write_client_keys
+from tests.docs.tour import COMMAND_SECONDS, environment
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ProcessCluster
+
+pytestmark = pytest.mark.full
+
+PACKAGES = "zeromq@6.8.0", "smol-toml@1.3.1"
+# The conditional writes of these programs rightly fail in an election, so a busy machine must cause none.
+PATIENT = ["--election-timeout-ms", "1333"]
+CHANGES = [("put", "/app/a", "1"), ("delete", "/app/a", ""), ("put", "/app/b", "x" * 70_000)]
+
+
+def released(path):
+    with ZipFile(Path(__file__).with_name("zeromq-1.0.0.zip")) as archive:
+        return archive.read(path).decode()
+
+
+def programs(language):
+    return re.findall(rf"(?ms)^```{language}\n(.*?)^```", released("docs/zeromq.md"))
+
+
+def pointed_at(cluster, code):
+    """Replaces the guide's addresses. The first node is the leader."""
+    names = sorted(cluster.names, key=cluster.wait_for_leader().__ne__)
+    endpoints = {"70": cluster.client_endpoints, "72": cluster.watch_endpoints}
+    return re.sub(r"tcp://127.0.0.1:(7.)0(.)", lambda port: endpoints[port[1]][names[int(port[2]) - 1]], code)
+
+
+@contextmanager
+def running(command, code, cluster):
+    """Yields a function that waits for a printed line, and returns all lines."""
+    variables, output = environment(cluster), cluster.directory / "output"
+    if keys := cluster.client_keys():
+        variables["ASSENT_KEYS"] = str(cluster.directory / "program.key")
+        write_client_keys(variables["ASSENT_KEYS"], keys)
+    command[-1].write_text(pointed_at(cluster, code))
+
+    def printed(part):
+        def is_there():
+            return part in output.read_text().rpartition("\n")[0] or process.poll()
+
+        cluster.wait_for(part, is_there, COMMAND_SECONDS)
+        return output.read_text().splitlines()
+
+    with output.open("w") as file, subprocess.Popen(command, stdout=file, env=variables) as process:
+        try:
+            yield printed
+        finally:
+            process.kill()
+
+
+@pytest.fixture(params=[ProcessCluster, KeyedCluster])
+def cluster(request, tmp_path):
+    with request.param(tmp_path / "cluster", arguments=PATIENT) as cluster:
+        yield cluster
+
+
+def lines_through_a_lock_and_a_failover(command, code, cluster):
+    with Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=COMMAND_SECONDS) as client:
+        client.put("/app/timeout", "30")
+        lock = client.lock("/locks/report", ttl_seconds=600)
+        lock.acquire()
+        with running(command, code, cluster) as printed:
+            cluster.wait_for("the contender", lambda: len(client.prefix("/locks/report/").items) == 2)
+            assert client.get("/report") is None
+            lock.release()
+            printed("/app/timeout")
+            assert client.get("/report").value == b"done" and not client.prefix("/locks/").items
+            client.put(*CHANGES[0][1:])
+            cluster.kill(cluster.wait_for_leader())
+            client.delete("/app/a")
+            client.put(*CHANGES[2][1:])
+            return printed("/app/b")
+
+
+def test_the_first_example(tmp_path):
+    with (
+        ProcessCluster(tmp_path / "cluster", 1) as cluster,
+        running([sys.executable, tmp_path / "first.py"], programs("python")[0], cluster) as printed,
+    ):
+        assert printed("30") == ["{'ok': True, 'revision': 2}", "30"]
+
+
+def test_the_programs_in_python(tmp_path, cluster):
+    command, code = [sys.executable, "-u", tmp_path / "plain.py"], "\n".join(programs("python")[1:])
+    lines = lines_through_a_lock_and_a_failover(command, code, cluster)
+    assert lines == ["1", "['10.0.0.7:80']", "all keys: /app/timeout", *map(" ".join, CHANGES)]
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("project")
+    options = "--loglevel", "error", "--no-audit", "--no-fund", "--ignore-scripts"
+    subprocess.run(["npm", "install", "--prefix", directory, *options, *PACKAGES], check=True, timeout=200)
+    return directory
+
+
+@pytest.mark.skipif(shutil.which("npm") is None, reason="Node.js is not installed")
+def test_the_programs_in_javascript(project, cluster):
+    (project / "plain_zeromq.mjs").write_text(pointed_at(cluster, released("examples/plain_zeromq.mjs")))
+    lines = lines_through_a_lock_and_a_failover(["node", project / "main.mjs"], *programs("js"), cluster)
+    listed, *events = map(json.loads, lines)
+    assert (listed["type"], [each["value"] for each in listed["items"]]) == ("list", ["30"])
+    assert [(each["type"], each["key"], each["value"]) for each in events] == CHANGES
