@@ -11,7 +11,7 @@ from typing import Final
 
 from actors.reserve import has_room
 from kvstore.gateway.callers import Caller, Tenant
-from kvstore.gateway.json.operations import JsonRequest
+from kvstore.gateway.json.operations import JsonRequest, JsonWrites
 from kvstore.protocol import Request
 
 # Each has a reserve beyond it, for the tenants that have little.
@@ -40,7 +40,8 @@ class PendingFrame:
     kind: int = 0  # of the request
     arrived_at: float = 0.0
     caller: Caller = _NOBODY
-    request: Request | JsonRequest | None = None  # as it arrived, also if this frame is only a part of it
+    # As it arrived, also if this frame is only a part of it.
+    request: Request | JsonRequest | JsonWrites | None = None
     waits: bool = False  # writes that wait for their turn or their user's rate
     work: int = 0  # of writes that are under way: see `fair_queue.py`
     is_bulk: bool = False

@@ -10,7 +10,7 @@ from actors import Actor
 from kvstore import protocol
 from kvstore.gateway.connections import Connections
 from kvstore.gateway.json.answers import JsonAnswers
-from kvstore.gateway.json.operations import JsonRequest
+from kvstore.gateway.json.operations import JsonRequest, JsonWrites
 from kvstore.gateway.metrics import RequestMeter
 from kvstore.gateway.overview import Overview
 from kvstore.gateway.pending_requests import PendingFrame
@@ -56,6 +56,9 @@ class Replies:
         if type(request) is JsonRequest:
             self.json.answer(frame, request, results)
             return
+        if type(request) is JsonWrites:
+            self.json.answer_writes(frame, request[first : first + size], results)
+            return
         if find_bad_request(results, 0, SEARCHED_BYTES if size > 1 else 3) and frame.kind in OF_STORE:
             assert isinstance(request, protocol.Request)
             results = explained(results, request, first)
@@ -88,7 +91,11 @@ class Replies:
             self.json.refuse(frame, frame.request, cause)
             return
         first = frame.first_request_id + frame.count - frame.remaining
-        self._refuse_some(frame, first, frame.remaining, cause)
+        if type(frame.request) is JsonWrites:
+            for request in frame.request[first : first + frame.remaining]:
+                self.json.refuse(frame, request, cause)
+        else:
+            self._refuse_some(frame, first, frame.remaining, cause)
 
     def refuse_overloaded(self, frame: PendingFrame, cause: Cause) -> None:
         self._counters["refused_overloaded"] += frame.remaining

@@ -12,8 +12,6 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
-import msgpack
-
 from actors.envelopes import split_envelope, with_envelope
 from kvstore import protocol
 from kvstore.gateway.admission.gate import Gate
@@ -27,12 +25,11 @@ from kvstore.gateway.replies import Replies
 from kvstore.protocol import channels
 from raft.actor_messages import Reason
 
-# Of the writes that share a frame to the leader.
+# Of the writes that share a frame.
 BATCH_WRITES: Final = 256
 BATCH_BYTES: Final = 64 << 10
 PATIENCE_SECONDS: Final = 0.5  # for the leader's own answer, which says more than a timeout here
 _LEADER_LOST: Final = Cause(protocol.OUTCOME_UNKNOWN, "the connection to the leader broke before it answered")
-_pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
 
 
 @dataclass(slots=True)
@@ -162,7 +159,7 @@ class Forwarder:
         first, size = reply.first_request_id, reply.request_count
         if size > BATCH_WRITES:
             raise ValueError("no frame has that many requests")
-        results = [] if isinstance(reply, protocol.Refusal) else _split(reply.blob, size)
+        results = [] if isinstance(reply, protocol.Refusal) else rendering.split(reply.blob, size)
         for place in range(size):
             if (frame := self._pending.get(route.tickets.get(first + place, 0))) is None:
                 continue
@@ -176,8 +173,3 @@ class Forwarder:
                     raise ValueError("this is no result of that request") from None
             self._pending.remove(route.tickets.pop(first + place))
             self._replies.json.send(frame.connection, frame.caller, text + frame.request.tail)
-
-
-def _split(blob: bytes, size: int) -> list[bytes]:
-    """Returns each result, still packed. Raises ValueError."""
-    return [blob] if size == 1 else [*map(_pack, protocol.split_results(blob, size))]

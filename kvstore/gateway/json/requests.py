@@ -10,10 +10,11 @@ from kvstore import protocol
 from kvstore.gateway.admission.gate import Gate
 from kvstore.gateway.callers import Caller
 from kvstore.gateway.json.forgotten_sessions import ForgottenSessions
-from kvstore.gateway.json.forwarder import Forwarder
+from kvstore.gateway.json.forwarder import BATCH_BYTES, BATCH_WRITES, Forwarder
 from kvstore.gateway.json.operations import (
     TIMEOUT_SECONDS,
     JsonRequest,
+    JsonWrites,
     Mistake,
     complete_opening,
     translate,
@@ -56,6 +57,8 @@ class JsonRequests:
         self.waits = Waits(sources, replies, pass_on, reschedule)
         self._forgotten = ForgottenSessions(sources.json_sessions_beyond)
         self._cluster = ""  # its name, kept until the next flush
+        # The newest writes of each caller, all of one session. A frame for each would cost more.
+        self._batches: dict[Caller, tuple[PendingFrame, JsonWrites]] = {}
 
     def take(
         self, connection: bytes, caller: Caller, payload: bytes, status_frames: list[PendingFrame], now: float
@@ -64,6 +67,8 @@ class JsonRequests:
         if isinstance(request, Mistake):
             caller.received_bytes += len(payload)
             self._replies.json.refuse_mistake(connection, caller, request)
+            return
+        if caller in self._batches and self._join_batch(connection, caller, request, len(payload)):
             return
         kind, expires_at = request.kind, now + TIMEOUT_SECONDS
         is_write = kind == protocol.WRITE
@@ -82,13 +87,17 @@ class JsonRequests:
             complete_opening(request, self._cluster, self._sources.random_bytes)
         if is_write and self.forwarder.take(frame, request, payload, now):
             return
-        if request.wait is None or self.waits.admit(frame, request, request.wait, now):
+        if request.session_id and caller.tenant.throttle is None:  # a rate counts each request's real size
+            self._batches[caller] = frame, JsonWrites([request])
+        elif request.wait is None or self.waits.admit(frame, request, request.wait, now):
             request.body = caller.tag + request.body
             self._pass_on(frame, [request.body], now)
 
     def flush(self) -> None:
         self._cluster = ""
         self.forwarder.flush()
+        for caller in list(self._batches):
+            self._pass_on_batch(caller)
 
     def tend(self, now: float) -> None:
         self.forwarder.tend()
@@ -100,6 +109,30 @@ class JsonRequests:
     def stop(self) -> None:
         self.waits.tend(CAUSES[Reason.SHUTTING_DOWN])
         self._replies.json.stop()
+
+    def _join_batch(self, connection: bytes, caller: Caller, request: JsonRequest, size_bytes: int) -> bool:
+        """If the request does not fit, the batch goes on before it."""
+        frame, writes = self._batches[caller]
+        if (
+            request.session_id == writes[0].session_id
+            and request.session_cluster == self._cluster
+            and request.cluster in ("", self._cluster)
+            and connection == frame.connection
+            and len(writes) < BATCH_WRITES
+            and frame.size_bytes + size_bytes <= BATCH_BYTES
+        ):
+            writes.append(request)
+            frame.size_bytes += size_bytes
+            return True
+        self._pass_on_batch(caller)
+        return False
+
+    def _pass_on_batch(self, caller: Caller) -> None:
+        frame, writes = self._batches.pop(caller)
+        frame.request, frame.count, frame.remaining = writes, len(writes), len(writes)
+        for each in writes if caller.tag else ():
+            each.body = caller.tag + each.body  # in place, or the frame would hold both copies
+        self._pass_on(frame, [each.body for each in writes], frame.arrived_at)
 
     def _admit_to_cluster(self, frame: PendingFrame, request: JsonRequest) -> bool:
         """Refuses a request unless this node knows its cluster's name, and the request names no other."""
