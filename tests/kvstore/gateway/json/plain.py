@@ -8,9 +8,9 @@ from tests.harness.memory_cluster import STEP_SECONDS
 
 
 class Plain:
-    def __init__(self, cluster, node):
+    def __init__(self, cluster, node, public_key=b""):
         self.cluster = cluster
-        self.connection = cluster.network.connect_client(f"ipc:///memory/{node}/client")
+        self.connection = cluster.network.connect_client(f"ipc:///memory/{node}/client", public_key)
 
     def send(self, op, **fields):
         self.connection.send(json.dumps({"op": op, **fields}).encode())

@@ -1,0 +1,94 @@
+"""Small answers that a client does not read are bounded, in JSON, in binary and through a relay."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from kvstore import protocol
+from kvstore.gateway.send_queues import FLOOR_BYTES, LAST_BYTES, MAX_WAITING_BYTES
+from kvstore.protocol import Results, channels
+from tests.harness.memory_cluster import MemoryCluster
+
+WAYS = ["json", "binary", "relayed"]
+
+
+class Desk:
+    """A follower whose memory and kernel the test plays."""
+
+    def __init__(self, way, value_bytes, free_bytes):
+        self.cluster = cluster = MemoryCluster(1)
+        self.way, self.leader, self.reads, self.cut, self.channel = way, cluster.leader(), False, set(), 0
+        cluster.client(self.leader).call(
+            protocol.WRITE, [protocol.put_body(0, 0, 0, b"k", b"v" * value_bytes)]
+        )
+        cluster.run(0.5)
+        near = next(name for name in cluster.names if name != self.leader)
+        self.connection = cluster.network.connect_client(f"ipc:///memory/{near}/client")
+        sources = cluster.systems[near]._by_name["gateway"].actor._overview.sources
+        sources.has_memory_for = lambda _, floor_bytes: free_bytes >= floor_bytes
+        sources.update_outflow = lambda _, outflow: self.reads and outflow.update(None)
+        sources.cut_if_stuck = self.cut.add
+
+    def served(self, count):
+        """Sends gets, ten at a time. Returns how many got their value."""
+        self.channel += 1
+        frame = protocol.encode_request(protocol.READ, 1, 2000, [protocol.range_body(b"k")])
+        relayed = channels.request_head(self.channel, self.leader) + frame
+        answers = []
+        for _ in range(count // 10):
+            for _ in range(10):
+                self.connection.send(
+                    {"json": b'{"op":"get","key":"k"}', "relayed": relayed}.get(self.way, frame)
+                )
+            self.cluster.run(0.05)
+            answers += map(self._is_value, self.connection.receive())
+        self.cluster.run(0.3)
+        answers += map(self._is_value, self.connection.receive())
+        assert len(answers) == count or (self.way == "relayed" and not answers[-1])
+        return sum(answers)
+
+    def _is_value(self, payload):
+        if self.way == "json":
+            answer = json.loads(payload)
+            assert answer["ok"] or (answer["error"], answer["retry"]) == ("overloaded", True)
+            return answer["ok"]
+        if self.way == "relayed":
+            return bool(channels.split_reply(payload)[1])  # an empty frame ends the channel
+        reply = protocol.decode_reply(payload)
+        assert isinstance(reply, Results) or reply.code == protocol.OVERLOADED
+        return isinstance(reply, Results)
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("value_bytes", [1900, 60_000])
+def test_a_client_gets_a_share_of_little_memory_and_all_answers_once_it_reads(way, value_bytes):
+    desk = Desk(way, value_bytes, FLOOR_BYTES + 4 * 50 * value_bytes)
+    assert 40 <= desk.served(100) <= 51
+    desk.reads = True
+    assert desk.served(100) == 100
+
+
+@pytest.mark.parametrize("way", ["json", "binary"])
+def test_unread_answers_are_bounded_in_much_memory_too(way):
+    desk = Desk(way, 60_000, 1 << 40)
+    assert desk.served(600) * 60_000 == pytest.approx(MAX_WAITING_BYTES, rel=0.01) and not desk.cut
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_with_the_last_memory_only_a_client_that_does_not_read_is_cut(way):
+    desk = Desk(way, 5000, LAST_BYTES - 1)
+    desk.reads = True
+    assert desk.served(50) == 50 and not desk.cut
+    desk.reads = False
+    desk.served(50)
+    assert len(desk.cut) == 1
+
+
+def test_the_answer_to_a_write_in_json_is_never_replaced():
+    desk = Desk("json", 60_000, 0)
+    assert desk.served(10) < 10
+    desk.connection.send(json.dumps({"op": "delete", "key": "k", "id": "€" * 128}).encode())
+    desk.cluster.run(0.2)
+    assert [json.loads(each)["deleted"] for each in desk.connection.receive()] == [1]
