@@ -1,0 +1,1 @@
+"""Requests in JSON beside the Python client."""

@@ -1,0 +1,39 @@
+"""What the measurements of JSON share: the nodes' processor time, and a bare socket. Needs Linux."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import zmq
+
+from tests.harness.process_cluster import ProcessCluster
+
+Figures = dict[str, float]  # by unit
+
+
+def processor_seconds(cluster: ProcessCluster) -> float:
+    """Returns the time of all nodes. The scheduler counts nanoseconds, where `times` counts 10 ms."""
+    threads = (each for name in cluster.names for each in Path(f"/proc/{cluster.pid(name)}/task").iterdir())
+    return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads) / 1e9
+
+
+def connect(endpoint: str) -> zmq.Socket[bytes]:
+    socket: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.DEALER)
+    socket.rcvtimeo, socket.sndtimeo, socket.linger = 30_000, 30_000, 0
+    socket.connect(endpoint)
+    return socket
+
+
+def receive(socket: zmq.Socket[bytes]) -> Any:
+    """Returns the next answer. An error ends the run, because refusals are cheaper than work."""
+    answer = json.loads(socket.recv())
+    if not answer["ok"]:
+        raise SystemExit(f"a request failed: {answer}")
+    return answer
+
+
+def ask(socket: zmq.Socket[bytes], op: str, **fields: Any) -> Any:
+    socket.send_json({"op": op, **fields})
+    return receive(socket)
