@@ -8,6 +8,7 @@ import subprocess
 from tests.docs.markdown import ROOT, blocks
 
 PAGE = ROOT / "docs" / "zeromq.md"
+EXAMPLE = ROOT / "examples" / "plain_zeromq.py"
 MODULE = ROOT / "examples" / "plain_zeromq.mjs"
 PACKAGES = ("zeromq@6.8.0", "smol-toml@1.3.1")
 

@@ -6,7 +6,7 @@ stall for 2.5 s as it arrives.
 
 Timeouts and TTLs are five times the delay, and at least 10 s. A slow sync counts twice, because a write also
 waits for the sync that is under way. A program that connects during a delay gets three times as long, and
-the code of the ZeroMQ guide keeps its own timeouts.
+so does the example for plain ZeroMQ.
 
 Each call must succeed, each event must come within the timeout, and no lease, lock or job may be lost. A
 crowd may try again, but must join while the nodes are slow. The term may rise by three at most. From 10 s

@@ -8,13 +8,12 @@ from typing import Any
 
 # The unit of each kind's size.
 KINDS = {"delay": "s", "network": "s", "sync": "s", "read": "MiB/s", "quota": "cores", "crowd": "cores"}
-PROGRAMS = ("blocking", "async", "go", "page")
+PROGRAMS = ("blocking", "async", "go", "plain")
 PLACES = ("all", "leader", "follower")
 ARRIVALS = ("starts", "reconnects")
 FACTOR = 5  # timeouts and TTLs are this many times the lateness of an answer
 LEAST_PATIENCE_SECONDS = 10.0  # the default TTL of locks and jobs
 CONNECTING_FACTOR = 3  # a program that has to connect during the slowness is this much more patient
-PAGE_WITH_KEYS_SECONDS = 3.5  # the longest round trip that docs/zeromq.md promises for an encrypted cluster
 STALL_SECONDS = 2.5
 RECONNECTING_SECONDS = 5.0  # how late answers are while a whole crowd shakes hands with all nodes
 
@@ -45,8 +44,8 @@ class Trial:
         return known.get(self.kind, STALL_SECONDS if self.has_stall else 0.0)
 
     def patience_of(self, program: str) -> float:
-        """The page's code connects anew for each request."""
-        connects = self.kind in ("delay", "network") and program.startswith(("late-", "page"))
+        """The example for plain ZeroMQ connects whenever more of its threads ask at once than before."""
+        connects = self.kind in ("delay", "network") and program.startswith(("late-", "plain"))
         return self.patience_seconds * (CONNECTING_FACTOR if connects else 1)
 
     def __str__(self) -> str:
@@ -93,9 +92,6 @@ def draw(seed: int, **forced: Any) -> Trial:
         trial = replace(trial, has_logins=True)
     else:
         trial = replace(trial, is_encrypted=False)
-    is_beyond_page = trial.kind == "delay" and trial.is_encrypted and trial.size > PAGE_WITH_KEYS_SECONDS
-    if is_beyond_page and "programs" not in forced:
-        trial = replace(trial, programs=tuple(each for each in PROGRAMS if each != "page"))
     patience = trial.patience_seconds or max(LEAST_PATIENCE_SECONDS, FACTOR * trial.lateness_seconds())
     # A lease that nobody can renew must have the time to end, and a crowd needs the time to join.
     seconds = trial.seconds or max(60.0 if kind == "crowd" else 30.0, 2.5 * patience)

@@ -103,7 +103,7 @@ def test_a_breach_is_told_with_its_part_and_its_program(part, program, plant):
 def test_a_short_trial_runs_each_program_and_is_safe(tmp_path):
     """The promise has durations, so only the campaign judges it."""
     has_go = shutil.which("go") and Path("/usr/share/gocode/src/go.etcd.io/etcd").is_dir()
-    programs = ("blocking", "async", "page", *(["go"] if has_go else []))
+    programs = ("blocking", "async", "plain", *(["go"] if has_go else []))
     fixed = {"nodes": 1, "has_logins": True, "has_latecomers": False, "patience_seconds": 120, "seconds": 2}
     outcome = play(draw(1, kind="sync", size=0.01, programs=programs, **fixed), Product(), tmp_path)
     assert outcome.safety == []

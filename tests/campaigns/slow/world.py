@@ -20,7 +20,7 @@ from tests.campaigns.slow import judge, quota
 from tests.campaigns.slow.draw import STALL_SECONDS, Trial
 from tests.campaigns.slow.judge import CROWD, SETTLED
 from tests.campaigns.slow.plan import BASE, PASSWORD, Plan
-from tests.docs.zeromq_programs import definitions, pointed_at
+from tests.docs.zeromq_programs import EXAMPLE, pointed_at
 from tests.harness.balancer import Balancer
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.files import read_whole, write_whole
@@ -31,7 +31,7 @@ from tests.lab.run import NODES, WITNESS
 from tests.lab.switch import Settings
 
 APPS = "apps"  # the host of all programs and proxies
-HOLDS = {"blocking": 3, "async": 3, "go": 3, "page": 2, CROWD: 1, SETTLED: 1}  # of each client, throughout
+HOLDS = {"blocking": 3, "async": 3, "go": 3, "plain": 2, CROWD: 1, SETTLED: 1}  # of each client, throughout
 SETTLED_CLIENTS = 20
 NORMAL_SPAN_SECONDS = 6.0  # for which the programs go on once they must be back to normal
 WAIT_SECONDS = 90.0  # for what needs no slow node; only ends a trial that hangs
@@ -39,7 +39,7 @@ WAIT_SECONDS = 90.0  # for what needs no slow node; only ends a trial that hangs
 
 @dataclass(frozen=True, slots=True)
 class Product:
-    """The code under test: nodes, proxies, clients and the page. The tests are always those of this tree."""
+    """The code under test: nodes, proxies and all clients. The tests are always those of this tree."""
 
     tree: Path = ROOT
     python: str = sys.executable
@@ -95,7 +95,8 @@ class World:
         self._relays: dict[str, list[Balancer]] = {}  # by node: before its client port and its watch port
         places = [self._place_of(each, relays) for each in hosts]
         self._endpoints = [client for client, _ in places]
-        (directory / "page.py").write_text(pointed_at(places, definitions(product.tree / "docs/zeromq.md")))
+        example = (product.tree / EXAMPLE.relative_to(ROOT)).read_text() if "plain" in trial.programs else ""
+        (directory / EXAMPLE.name).write_text(pointed_at(places, example))
         self._go = go_load(Path(__file__).with_name("slow_program.go")) if "go" in trial.programs else None
         self._proxies: list[Supervised] = []
         self._programs: dict[str, Supervised] = {}
@@ -189,7 +190,7 @@ class World:
         write_whole(path, asdict(Plan(*known, trial.patience_of(name), pause_seconds, clients, password)))
         if kind == "go":
             return self._start(APPS, name, self._go, path)
-        module = "page_program" if kind == "page" else "own_program"
+        module = "plain_program" if kind == "plain" else "own_program"
         return self._start(APPS, name, *self._python, "-m", f"tests.campaigns.slow.{module}", path)
 
     def _add(self, kind: str, prefix: str = "", clients: int = 1) -> None:

@@ -1,17 +1,18 @@
-"""Runs the programs of docs/zeromq.md in the lab, while nodes and clients fail. Logs of a failure stay.
+"""Runs the clients that speak JSON in the lab, while nodes and clients fail. Logs of a failure stay.
 
-`--minutes 0` plays each fault once, in about six minutes. `--page` takes the Python code from another version
-of the guide.
+`--minutes 0` plays each fault once, in about six minutes.
 
-Puts are delayed until their writers give up, and holders are paused or cut off until their leases end. What
-the programs saw is compared with the store's history:
+Puts are delayed until their writers repeat them elsewhere. Holders are paused or cut off until their leases
+end. What the programs saw is compared with the store's history:
 
+- No write is stored twice.
 - No older write replaces an acknowledged value, unless its program was told that the outcome is unknown.
 - A counter has all acknowledged increments, and at most the unknown ones besides.
 - Holders that are not paused never overlap, and no fenced write lands late.
 - A follower sees each change once and in order, or lists anew.
 
-A run also fails if it had no late put, no refused fenced write, or no follower that had to list anew.
+A run also fails if it had no writer that changed nodes, no refused fenced write, or no follower that had to
+list anew.
 """
 
 from __future__ import annotations
@@ -26,7 +27,6 @@ from random import Random, SystemRandom
 
 from tests.campaigns.zeromq.judge import counts
 from tests.campaigns.zeromq.world import CLIENTS, HOSTS, World
-from tests.docs.zeromq_programs import PAGE
 from tests.lab.hosts import Lab
 
 
@@ -46,12 +46,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.campaigns.zeromq", description=__doc__)
     parser.add_argument("--minutes", type=float, default=15.0, help="0 plays each fault once")
     parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000))
-    parser.add_argument("--page", type=Path, default=PAGE, help="the page with the programs in Python")
     options = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="assent-zeromq-"))
     print(f"seed {options.seed}, logs in {directory}", flush=True)
     with Lab(directory / "hosts", HOSTS, isolated=True, disk_bytes=1 << 30) as lab:
-        world = World(lab, directory, options.page, Random(options.seed))
+        world = World(lab, directory, Random(options.seed))
         world.begin()
         play(world, options.minutes * 60)
         world.end()

@@ -8,7 +8,7 @@ FOLLOWED = "/app/"
 COUNTER, FENCED, LOCK = "/app/counter", "/app/fenced", "/app/lock"
 # Without one of these in each language, a check would have had nothing to judge.
 NEEDED = ("write ok", "write outcome_unknown", "increment ok", "fenced ok", "fenced condition_failed")
-NEEDED += ("work", "put", "delete", "new list")
+NEEDED += ("work", "put", "delete", "new list", "other node")
 
 
 def of_kind(kind, notes):
@@ -33,11 +33,12 @@ def lost_writes(history, notes):
         yield f"{key}: the acknowledged {number} was never stored"
 
 
-def has_late_write(history, notes):
-    """Tells whether the faults made any write land after a newer one."""
+def repeated_writes(history, notes):
     keys = {each["key"] for each in of_kind("write", notes)}
-    stored = [[int(event["value"]) for event in history if event["key"] == key] for key in keys]
-    return any(numbers != sorted(numbers) for numbers in stored)
+    stored = Counter((event["key"], event["value"]) for event in history if event["key"] in keys)
+    for (key, value), times in stored.items():
+        if times > 1:
+            yield f"{key}: {value} was stored {times} times"
 
 
 def wrong_count(history, notes):
@@ -100,6 +101,7 @@ def counts(notes):
     found = Counter(f"{each['kind']} {each.get('outcome', '')}".strip() for each in notes)
     found["new list"] = found.pop("list", 1) - 1
     found["hold"] = len({each["token"] for each in of_kind("work", notes)})
+    found["other node"] = len({each["node"] for each in of_kind("write", notes)}) - 1
     return +found
 
 

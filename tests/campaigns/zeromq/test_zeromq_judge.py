@@ -25,10 +25,10 @@ def test_only_a_write_of_unknown_outcome_may_come_late_or_never():
     assert [is_wrong(stored, "outcome_unknown") for stored in ("21", "2", "1")] == [False, False, True]
 
 
-def test_a_repeated_write_is_late_only_after_a_newer_one():
+def test_no_write_may_be_stored_twice():
     notes = [{"kind": "write", "key": "/a"}]
-    assert not judge.has_late_write(history(("/a", "9"), ("/a", "9"), ("/a", "10")), notes)
-    assert judge.has_late_write(history(("/a", "9"), ("/a", "10"), ("/a", "9")), notes)
+    assert not any(judge.repeated_writes(history(("/a", "9"), ("/a", "10"), ("/b", "1"), ("/b", "1")), notes))
+    assert any(judge.repeated_writes(history(("/a", "9"), ("/a", "9"), ("/a", "10")), notes))
 
 
 def test_the_counter_has_two_bounds():

@@ -1,6 +1,6 @@
-"""`python -m tests.campaigns.zeromq.worker DIRECTORY ROLE`: uses the page's code, and prints notes in JSON.
+"""`python -m tests.campaigns.zeromq.worker DIRECTORY ROLE`: uses the example, and prints notes in JSON.
 
-The directory has that code as `page.py`. `worker.mjs` has the same roles for Node.js.
+The directory has a copy of examples/plain_zeromq.py. `worker.mjs` has the same roles for Node.js.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 
 from tests.campaigns.zeromq.judge import COUNTER, FENCED, FOLLOWED, LOCK
@@ -27,10 +26,10 @@ def note(kind, **fields):
     os.write(1, json.dumps({"kind": kind, **fields}).encode() + b"\n")
 
 
-def outcome(page, call, *arguments, **fields):
+def outcome(plain, call, *arguments, **fields):
     try:
         call(*arguments, **fields)
-    except page.Failed as error:
+    except plain.Failed as error:
         return error.args[0]
     return "ok"
 
@@ -41,19 +40,29 @@ def turns(directory):
         time.sleep(0.2)
 
 
-def count(page, directory):
+def count(plain, directory):
+    def increment():
+        old = plain.request("get", key=COUNTER)
+        value = str(int(old["value"] or 0) + 1)
+        plain.write("put", key=COUNTER, value=value, if_mod_revision=old["mod_revision"])
+
     for _ in turns(directory):
-        note("increment", outcome=outcome(page, page.increment, COUNTER))
+        note("increment", outcome=outcome(plain, increment))
 
 
-def write(page, directory):
+def write(plain, directory):
     def write_key(key, call):
         for number in turns(directory):
-            result = outcome(page, call, key=key, value=str(number).ljust(VALUE_BYTES))
-            note("write", key=key, number=number, outcome=result, node=page.NODES[0])
+            result = outcome(plain, call, key=key, value=str(number).ljust(VALUE_BYTES))
+            note("write", key=key, number=number, outcome=result, node=plain.NODES[0])
 
-    put = partial(page.request, "put")
-    calls = {"put": put, "ensure": getattr(page, "ensure", put)}  # the page of 0.8 has no `ensure`
+    def put(**fields):
+        plain.write("put", **fields)
+
+    def txn(**fields):
+        plain.write("txn", then=[{"op": "put", **fields}])
+
+    calls = {"put": put, "txn": txn}
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write_key, f"{FOLLOWED}python/{name}", call) for name, call in calls.items()]
         for each in writers:
@@ -78,14 +87,14 @@ def working(token):
         thread.join()
 
 
-def hold(page, directory):
+def hold(plain, directory):
     def put(key, token):
         fields = {"key": FENCED, "value": str(token), "if_key": key, "if_mod_revision": token}
-        note("fenced", outcome=outcome(page, page.request, "put", **fields))
+        note("fenced", outcome=outcome(plain, plain.write, "put", **fields))
         time.sleep(0.2)
 
     while True:
-        with page.lock(LOCK) as (key, token), working(token):
+        with plain.lock(LOCK) as (key, token), working(token):
             for _ in range(5):
                 put(key, token)
             while (directory / "stay-python").exists():
@@ -94,36 +103,28 @@ def hold(page, directory):
         put(key, token)  # too late, on purpose
 
 
-def follow(page, directory):
-    """The page's `follow` only prints, and leaves out the revision of its list. So this listens in."""
-    read_all = page.read_all
-
-    def listed(prefix):
-        items, revision = read_all(prefix)
-        note("list", revision=revision, items={each["key"]: each["value"].strip() for each in items})
-        return items, revision
-
-    def printed(first, *words, **_):
-        if first in ("put", "delete"):
-            note(first, key=words[0], value=words[1].strip())
-
-    page.read_all, page.print = listed, printed
-    page.follow(FOLLOWED)
+def follow(plain, directory):
+    for change in plain.follow(FOLLOWED):
+        if change["type"] == "list":
+            items = {each["key"]: each["value"].strip() for each in change["items"]}
+            note("list", revision=change["revision"], items=items)
+        else:
+            note(change["type"], key=change["key"], value=change["value"].strip())
 
 
-def command(page, directory):
+def command(plain, directory):
     """Runs under `assent lock`."""
     with working(int(os.environ["ASSENT_LOCK_TOKEN"])):
         time.sleep(0.5)
 
 
-def record(page, directory):
+def record(plain, directory):
     """Notes the true history, by the binary protocol. Compacts it, so that a cut off follower must list."""
     from kvstore.client import Client  # the other roles start without the library
     from kvstore.errors import AssentError
 
     old, due = 1, time.monotonic()
-    with Client(page.NODES, timeout_seconds=120) as client:
+    with Client(plain.NODES, timeout_seconds=120) as client:
         for batch in client.watch(FOLLOWED, prefix=True, start_revision=1):
             for event in batch.events:
                 fields = {"key": event.key.decode(), "value": event.value.decode().strip()}
@@ -137,4 +138,4 @@ def record(page, directory):
 if __name__ == "__main__":
     sys.path.append(sys.argv[1])
     roles = {each.__name__: each for each in (write, count, hold, follow, command, record)}
-    roles[sys.argv[2]](importlib.import_module("page"), Path(sys.argv[1]))
+    roles[sys.argv[2]](importlib.import_module("plain_zeromq"), Path(sys.argv[1]))

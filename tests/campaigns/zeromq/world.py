@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.campaigns.zeromq import judge
 from tests.campaigns.zeromq.worker import COMPACT_SECONDS, VALUE_BYTES
-from tests.docs.zeromq_programs import MODULE, definitions, install_packages, pointed_at
+from tests.docs.zeromq_programs import EXAMPLE, MODULE, install_packages, pointed_at
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.files import write_whole
 from tests.lab.processes import WATCH_PORT, Nodes, Supervised
@@ -21,14 +21,14 @@ from tests.lab.switch import Settings
 LANGUAGES = ("python", "js")  # each is also the name of a host
 CLIENTS = (*LANGUAGES, "cli")
 HOSTS = (*NODES, *CLIENTS, WITNESS)
-SILENCE_SECONDS = 12  # longer than `request` waits for an answer, but nodes still keep the connection
+SILENCE_SECONDS = 12  # longer than a client waits for one node, but nodes still keep the connection
 PATIENCE_SECONDS = 180  # longer than the leases of two dead contenders
 
 
 class World:
     """Owns the processes of a run."""
 
-    def __init__(self, lab, directory, page, rng):
+    def __init__(self, lab, directory, rng):
         self._lab, self._directory, self._rng = lab, directory, rng
         hosts, status = [lab.hosts[name] for name in NODES], directory / "status.json"
         self._nodes = Nodes(hosts, directory, status, has_names=False)
@@ -36,7 +36,7 @@ class World:
         self._paused_tokens = set()
         self._last_revision = 0
         places = [(self._nodes.endpoints[each.name], f"tcp://{each.address}:{WATCH_PORT}") for each in hosts]
-        (directory / "page.py").write_text(pointed_at(places, definitions(page)))
+        (directory / EXAMPLE.name).write_text(pointed_at(places, EXAMPLE.read_text()))
         (directory / MODULE.name).write_text(pointed_at(places, MODULE.read_text()))
         shutil.copy(Path(__file__).with_name("worker.mjs"), directory)
         install_packages(directory)
@@ -127,7 +127,7 @@ class World:
         return name
 
     def delay_puts(self, language):
-        """Puts reach their node after the writer has given up on them, and has written newer values."""
+        """Puts reach their node after the writer has repeated them elsewhere, and written newer values."""
         name = self._hold_up_puts(language)
         self._lab.switch.change(language, name, Settings(delay_seconds=SILENCE_SECONDS))
         self._pass(SILENCE_SECONDS + 3)
@@ -200,11 +200,11 @@ class World:
         history, notes = self.notes(WITNESS), [each for host in CLIENTS for each in self.notes(host)]
         return {
             "writes": list(judge.lost_writes(history, notes)),
+            "repetitions": list(judge.repeated_writes(history, notes)),
             "counter": list(judge.wrong_count(history, notes)),
             "holders": list(judge.overlaps(notes, self._paused_tokens)),
             "fenced writes": list(judge.late_fenced_writes(history)),
             **{f"follower in {each}": self._following(each) for each in LANGUAGES},
             **{f"coverage of {each}": judge.untried(self.notes(each)) for each in LANGUAGES},
-            "coverage of late puts": [] if judge.has_late_write(history, notes) else ["no put came late"],
             "nodes": self._nodes.complaints(),
         }

@@ -1,13 +1,13 @@
-"""`python -m tests.campaigns.slow.page_program PLAN.json`: a program with the code of docs/zeromq.md.
+"""`python -m tests.campaigns.slow.plain_program PLAN.json`: a program that uses examples/plain_zeromq.py.
 
-The trial's directory has that code as `page.py`. Its timeouts and TTLs are those of the page, which are at
-least five times the longest delay. The page ends the process when it cannot renew a lease.
+The trial's directory has a copy of the example, which ends the process when it loses a lease or lock.
 """
 
 from __future__ import annotations
 
 import importlib
 import itertools
+import math
 import sys
 import threading
 import time
@@ -25,8 +25,10 @@ ERRORS = {"outcome_unknown": "OutcomeUnknown", "timeout": "DeadlineExceeded"}  #
 
 
 class Program:
-    def __init__(self, plan: Plan, page: Any) -> None:
-        self._plan, self._page, self._notebook = plan, page, plan.notebook()
+    def __init__(self, plan: Plan, plain: Any) -> None:
+        self._plan, self._plain, self._notebook = plan, plain, plan.notebook()
+        self._ttl = math.ceil(plan.patience_seconds)
+        plain.TIMEOUT_SECONDS = plan.patience_seconds
         self.stopping = threading.Event()
         self.heard_revision = 0
         fields = {"key": KEYS, "range_end": f"{BASE}/k0", "path": "", "name": f"the watch {plan.name}.0"}
@@ -37,7 +39,7 @@ class Program:
         number = self._notebook.begin("call", kind=kind, key=key, called=time.monotonic(), **fields)
         try:
             answer = call()
-        except self._page.Failed as failure:
+        except self._plain.Failed as failure:
             error, message = failure.args
             applied = MAYBE if error in ERRORS else NO
             fields = {"error": ERRORS.get(error, error), "applied": applied, "message": str(message)}
@@ -53,7 +55,7 @@ class Program:
                 return
 
     def write(self) -> None:
-        key, request = f"{KEYS}a/0", self._page.request
+        key, request = f"{KEYS}a/0", self._plain.request
 
         def get() -> dict[str, Any]:
             found = request("get", key=key)
@@ -70,14 +72,16 @@ class Program:
 
     def keep_lease(self) -> None:
         def take(stack: ExitStack, key: str) -> int:
-            lease: int = stack.enter_context(self._page.leased())
-            self._page.ensure(key, key, lease)
+            lease: int = stack.enter_context(self._plain.leased(self._ttl))
+            self._plain.write("put", key=key, value=key, lease=lease)
             return lease
 
         self._keep("lease", "leased", take)
 
     def keep_lock(self) -> None:
-        self._keep("lock", "lock", lambda stack, name: stack.enter_context(self._page.lock(name))[1])
+        self._keep(
+            "lock", "lock", lambda stack, name: stack.enter_context(self._plain.lock(name, self._ttl))[1]
+        )
 
     def _keep(self, kind: str, folder: str, take: Callable[[ExitStack, str], int]) -> None:
         for value in self._values(kind):
@@ -85,7 +89,7 @@ class Program:
                 self._hold(kind, f"{BASE}/{folder}/{value}", stack, take)
 
     def _hold(self, kind: str, name: str, stack: ExitStack, take: Callable[[ExitStack, str], int]) -> None:
-        """The page promises to exit before it loses a lock. It makes no such claim for a lease."""
+        """The example promises to exit before it loses a lock. It makes no such claim for a lease."""
         called, taken = time.monotonic(), {}
         if self._ask(f"free {kind}", name, lambda: taken.update(token=take(stack, name)) or {}):
             fields = {"kind": kind, "name": name, "called": called, "acquired": time.monotonic()}
@@ -96,21 +100,18 @@ class Program:
             self._notebook.add(number, "given_up", at=time.monotonic())
 
     def follow(self) -> None:
-        """The page's `follow` only prints, so this listens to the answers that it gets."""
-        request, thread = self._page.request, threading.current_thread()
+        """The example's `follow` hides empty answers, so this listens to the answers that it gets."""
+        request, thread = self._plain.request, threading.current_thread()
 
-        def overheard(op: str, **fields: Any) -> Any:
-            answer = request(op, **fields)
-            if threading.current_thread() is thread:
+        def overheard(op: str, until: float | None = None, **fields: Any) -> Any:
+            answer = request(op, until, **fields)
+            if threading.current_thread() is thread and op != "status":
                 self._note_changes(answer)
             return answer
 
-        def printed(first: Any, *words: Any, **options: Any) -> None:
-            if "file" in options:
-                print(first, *words, **options)
-
-        self._page.request, self._page.print = overheard, printed
-        self._page.follow(KEYS)
+        self._plain.request = overheard
+        for _ in self._plain.follow(KEYS):
+            pass
 
     def _note_changes(self, answer: dict[str, Any]) -> None:
         now = time.monotonic()
@@ -150,4 +151,4 @@ class Program:
 if __name__ == "__main__":
     given = Plan.given()
     sys.path.append(given.directory)
-    Program(given, importlib.import_module("page")).run()
+    Program(given, importlib.import_module("plain_zeromq")).run()
