@@ -13,12 +13,13 @@ from functools import partial
 from statistics import median
 
 from bench.harness import data_directory, end_orderly, keep_bytecode, say
-from bench.json_puts import rates
+from bench.json_puts import clients, rates
 from bench.json_puts.nodes import Figures
 from bench.machine_description import machine
 from tests.harness.process_cluster import ProcessCluster
 
 PYTHON = "Python client"
+KILLS = "puts during ten leader kills"  # a count, so it has one round
 Ways = dict[str, Callable[[ProcessCluster], Figures]]
 
 
@@ -32,6 +33,20 @@ def bursts(seconds: float) -> Iterator[tuple[str, Ways]]:
             if op == "put":
                 ways[f"JSON at {place}, in a session"] = partial(in_json, has_session=True)
         yield f"{op}, {in_flight} in flight", ways
+
+
+def programs() -> Iterator[tuple[str, Ways]]:
+    for work, run in (
+        ("a lock's hand-over", clients.hand_over),
+        ("50 idle waiters for a lock", clients.idle_waiters),
+        ("a crashed holder blocks its lock", clients.crashed_holder),
+        (KILLS, clients.leader_kills),
+    ):
+        yield (
+            work,
+            {PYTHON: partial(run, clients.python_client), "the example": partial(run, clients.example)},
+        )
+    yield "10 000 idle waits", {"JSON at the leader": clients.idle_waits}
 
 
 def selected(work: str, ways: Ways, pattern: str) -> Ways:
@@ -79,8 +94,9 @@ def main() -> None:
         for work, ways in bursts(0.2):  # warms up
             measure(cluster, selected(work, ways, options.rows), 1)
         print("| work | way | figures | first figure / Python client's |\n|---|---|---|---|")
-        for work, ways in bursts(options.seconds):
-            for line in lines(work, measure(cluster, selected(work, ways, options.rows), options.rounds)):
+        for work, ways in (*bursts(options.seconds), *programs()):
+            rounds = 1 if work == KILLS else options.rounds
+            for line in lines(work, measure(cluster, selected(work, ways, options.rows), rounds)):
                 print(line, flush=True)
 
 
