@@ -2,22 +2,14 @@
 
 from __future__ import annotations
 
-import ast
 import subprocess
 
-from tests.docs.markdown import ROOT, blocks
+from tests.docs.markdown import ROOT
 
 PAGE = ROOT / "docs" / "zeromq.md"
 EXAMPLE = ROOT / "examples" / "plain_zeromq.py"
 MODULE = ROOT / "examples" / "plain_zeromq.mjs"
 PACKAGES = ("zeromq@6.8.0", "smol-toml@1.3.1")
-
-
-def definitions(page):
-    """Returns the page's Python, without the first example and the statements that only show a use."""
-    code = "\n".join([block.text for block in blocks(page) if block.info == "python"][1:])
-    kept = [each for each in ast.parse(code).body if not isinstance(each, ast.Expr | ast.With)]
-    return "\n".join(map(ast.unparse, kept))
 
 
 def pointed_at(nodes, code):

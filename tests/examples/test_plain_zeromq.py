@@ -1,0 +1,289 @@
+"""examples/plain_zeromq.py keeps the rules for a client, against scripted nodes and real ones."""
+
+from __future__ import annotations
+
+import atexit
+import json
+import shutil
+import subprocess
+import sys
+import threading
+import types
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+import zmq
+
+from kvstore.client import Client
+from kvstore.key_files import write_client_keys
+from kvstore.testing.ports import free_ports
+from tests.docs.zeromq_programs import EXAMPLE
+from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import WAIT_SECONDS, wait_for
+
+OK = {"ok": True, "revision": 2}
+
+
+def error(name):
+    return {"ok": False, "error": name, "message": "", "retry": name == "no_leader"}
+
+
+@pytest.fixture
+def plain(monkeypatch):
+    """A fresh copy of the module, which notes in `exits` when it would end the process."""
+    monkeypatch.delenv("ASSENT_KEYS", raising=False)
+    module = types.ModuleType("plain_zeromq")
+    exec(compile(EXAMPLE.read_text(), EXAMPLE, "exec"), vars(module))
+    atexit.unregister(module.close_session)
+    module.NODES, module.exits = [], []
+    module.exit_at_once = module.exits.append
+    yield module
+    for sockets in module.this_process().idle_sockets.values():
+        for socket in sockets:
+            socket.close()
+
+
+class Script:
+    """The test plays the only node. The example's clock moves only when the test moves it."""
+
+    def __init__(self, plain, socket, pool):
+        self.socket, self.start, self.time = socket, pool.submit, 1.0
+        plain.NODES, plain.now, plain.PAUSE_SECONDS = [socket.last_endpoint.decode()], lambda: self.time, 0
+        self.plain = plain
+
+    def take(self, op, **fields):
+        """Checks the next request, and returns its connection."""
+        connection, frame = self.socket.recv_multipart()
+        assert json.loads(frame).items() >= {"op": op, **fields}.items()
+        return connection
+
+    def send(self, connection, answer):
+        self.socket.send_multipart([connection, json.dumps(answer).encode()])
+
+    def answer(self, op, answer, **fields):
+        self.send(connection := self.take(op, **fields), answer)
+        return connection
+
+    def begin_put(self):
+        call = self.start(self.plain.request, "put", key="/a", value="")
+        self.answer("open_session", OK | {"session": "first"})
+        return call
+
+    def grant(self):
+        call = self.start(self.plain.Lease)
+        self.answer("status", OK | {"cluster": "c"})
+        self.answer("open_session", OK | {"session": "first"})
+        self.answer("grant_lease", OK | {"lease": 7, "ttl": 10}, cluster="c")
+        return call.result(WAIT_SECONDS)
+
+
+@pytest.fixture
+def node(plain):
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as socket, ThreadPoolExecutor() as pool:
+        socket.linger, socket.rcvtimeo = 0, int(WAIT_SECONDS * 1000)
+        socket.bind("tcp://127.0.0.1:*")
+        yield Script(plain, socket, pool)
+        plain.now = None  # ends the calls that a failed test has left
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "reported"),
+    [
+        ("outcome_unknown", "session_expired", "outcome_unknown"),
+        ("outcome_unknown", "condition_failed", "condition_failed"),
+        ("no_leader", "sequence_forgotten", "sequence_forgotten"),
+    ],
+)
+def test_a_write_keeps_its_sequence_and_socket_and_reports_doubt(node, first, second, reported):
+    call = node.begin_put()
+    connections = {node.answer("put", error(name), session="first", sequence=1) for name in (first, second)}
+    assert (call.exception(WAIT_SECONDS).error, len(connections)) == (reported, 1)
+
+
+def test_a_write_without_doubt_moves_to_a_new_session(node):
+    call = node.begin_put()
+    node.answer("put", error("session_expired"))
+    node.answer("open_session", OK | {"session": "second"})
+    node.answer("put", OK, session="second", sequence=1)
+    assert call.result(WAIT_SECONDS) == OK
+
+
+def test_a_write_stays_open_and_bounds_the_window_until_its_deadline(plain, node):
+    plain.SEQUENCE_WINDOW = 2
+    silent = node.begin_put()
+    node.take("put", sequence=1)
+    call = node.start(plain.write, "delete", key="/b")
+    node.answer("delete", OK, sequence=2, oldest_open=1)
+    call.result(WAIT_SECONDS)
+    with pytest.raises(plain.Failed, match="an earlier write"):
+        plain.write("delete", node.time, key="/b")
+    node.time += 31
+    assert silent.exception(WAIT_SECONDS).error == "outcome_unknown"
+    assert plain.this_process().session.open_sequences == []
+
+
+def test_a_late_answer_counts_and_reaches_no_other_request(plain, node):
+    call = plain.Call({"op": "get"}, 100)
+    running = node.start(call.run)
+    first = node.take("get")
+    wait_for(lambda: call.next_attempt_at == 2)
+    node.time += 5
+    second = node.take("get")
+    node.send(first, OK)
+    assert running.result(WAIT_SECONDS) == OK
+    assert plain.Call({}, 100).patience_seconds == 15
+    node.send(second, error("late"))
+    running = node.start(plain.request, "list")
+    assert node.answer("list", OK) == first
+    assert running.result(WAIT_SECONDS) == OK
+
+
+def test_a_holder_without_answers_exits_before_its_lease_ends(plain, node):
+    lease = node.grant()
+    node.time += 3
+    keeper = node.start(lease.keep, "/l/7")
+    node.take("keep_alive", lease=7, cluster="c")
+    node.time += 6.1
+    keeper.result(WAIT_SECONDS)
+    assert "timeout" in plain.exits[0]
+
+
+def test_a_holder_exits_without_its_key(plain, node):
+    lease = node.grant()
+    node.time += 3
+    keeper = node.start(lease.keep, "/l/7")
+    node.answer("keep_alive", OK)
+    node.answer("get", OK | {"lease": 0}, key="/l/7", cluster="c")
+    keeper.result(WAIT_SECONDS)
+    assert "key is gone" in plain.exits[0]
+
+
+def test_a_service_exits_only_when_a_node_says_that_its_lease_is_gone(plain, node):
+    lease, errors = node.grant(), ["lease_not_found", "timeout"]
+
+    def request(*_, **__):
+        raise plain.Failed(errors.pop(), "")
+
+    plain.request, node.time = request, 100
+    lease.keep()
+    assert "lease_not_found" in plain.exits[0]
+
+
+def test_only_an_address_in_brackets_uses_ipv6(plain):
+    [port] = free_ports(1)
+    with plain.connect(f"tcp://[::1]:{port}") as six, plain.connect(f"tcp://localhost:{port}") as four:
+        assert (six.ipv6, four.ipv6) == (1, 0)
+
+
+def run(code, nodes=()):
+    head = f"import sys; from plain_zeromq import *; NODES[:] = {nodes!r}\n"
+    command = [sys.executable, "-Bc", head + code]
+    return subprocess.run(command, cwd=EXAMPLE.parent, capture_output=True, text=True, timeout=WAIT_SECONDS)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("before", ["os.close(2)", "os.dup2(os.pipe()[1], 2)"])
+def test_a_closed_or_blocked_log_prevents_no_exit(before):
+    done = run(f"{before}; print('lost', flush=True); exit_at_once('x' * 2**21)")
+    assert (done.returncode, done.stdout) == (1, "lost\n")
+
+
+FORK = """
+with lock("/l", 600) as (key, _):
+    if not os.fork():
+        write("put", key="/a", value="child")
+        sys.exit()
+    status, session = os.wait()[1], this_process().session
+    write("put", key="/a", value="parent")
+    print(status, request("get", key="/a")["version"], request("get", key=key)["version"], session.has_ended)
+"""
+
+
+@pytest.mark.full
+def test_a_forked_child_leaves_its_parents_session_and_lock_alone(tmp_path):
+    with ProcessCluster(tmp_path, 1) as cluster:
+        done = run(FORK, cluster.endpoints)
+    assert done.stdout == "0 2 1 False\n", done.stderr
+
+
+@pytest.mark.full
+def test_threads_write_once_and_a_follower_sees_it_through_a_freeze_and_a_kill(tmp_path, plain):
+    revisions, stop = [], threading.Event()
+
+    def write():
+        while not stop.wait(0.01):
+            revisions.append(plain.write("put", key="/a", value="")["revision"])
+
+    with ProcessCluster(tmp_path) as cluster, ThreadPoolExecutor() as pool, ExitStack() as stack:
+        stack.callback(stop.set)
+        plain.NODES[:] = cluster.endpoints
+        assert next(changes := plain.follow("/"))["items"] == []
+        writers = [pool.submit(write) for _ in range(4)]
+        for harm, heal in (cluster.pause, cluster.resume), (cluster.kill, cluster.start):
+            harm(leader := cluster.wait_for_leader())
+            enough = len(revisions) + 20
+            wait_for(lambda enough=enough: len(revisions) > enough)
+            heal(leader)
+        stop.set()
+        for writer in writers:
+            writer.result()
+        assert plain.request("get", key="/a")["version"] == len(revisions)
+        assert [next(changes)["mod_revision"] for _ in revisions] == sorted(revisions)
+
+
+@pytest.mark.full
+def test_the_lock_waits_for_the_python_clients_and_ignores_a_final_slash_and_data(tmp_path, plain):
+    def hold():
+        with plain.lock("/job/", 600, plain.now() + WAIT_SECONDS):
+            return plain.request("get", key="/job/data")["value"]
+
+    with (
+        ProcessCluster(tmp_path, 1) as cluster,
+        Client(cluster.endpoints) as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        plain.NODES[:] = cluster.endpoints
+        client.put("/job/data", "early")
+        plain.write("put", key={"base64": "L2pvYi//"}, value="", lease=plain.Lease(600).id)
+        with client.lock("/job", ttl_seconds=600):
+            with pytest.raises(plain.Failed, match="still held"), plain.lock("/job/", 600, plain.now() + 0.2):
+                pass
+            waiter = pool.submit(hold)
+            wait_for(lambda: len(client.prefix("/job/").items) == 4)
+            client.put("/job/data", "late")
+        assert waiter.result() == "late"
+        assert len(client.prefix("/job/").items) == 2
+
+
+@pytest.mark.full
+def test_after_a_wipe_a_writer_goes_on_a_follower_lists_anew_and_a_lease_is_lost(tmp_path, plain):
+    with ProcessCluster(tmp_path, 1) as cluster:
+        plain.NODES[:] = cluster.endpoints
+        lease = plain.Lease()
+        next(changes := plain.follow("/"))
+        cluster.kill("n1")
+        shutil.rmtree(cluster.data_directory("n1"))
+        cluster.start("n1")
+        cluster.wait_for_leader()
+        plain.this_process().round_trip_seconds = WAIT_SECONDS  # a second attempt would leave a doubt
+        plain.write("put", key="/new", value="")
+        assert [item["key"] for item in next(changes)["items"]] == ["/new"]
+        lease.sent -= lease.ttl
+        with pytest.raises(plain.Failed, match="wrong_cluster"):
+            lease.renew_if_due()
+
+
+@pytest.mark.full
+def test_a_key_file_that_is_one_step_of_a_rotation_behind_still_connects(tmp_path, plain, monkeypatch):
+    monkeypatch.setenv("ASSENT_KEYS", str(path := tmp_path / "user.key"))
+    with KeyedCluster(tmp_path, 1) as cluster:
+        plain.NODES[:] = cluster.endpoints
+        for _ in range(3):
+            write_client_keys(path, cluster.client_keys(), overwrite=True)
+            cluster.rotate()
+            plain.write("put", key="/a", value="")
+            for socket in plain.this_process().idle_sockets.pop(plain.NODES[0]):
+                socket.close()
+        assert plain.request("get", key="/a")["version"] == 3
