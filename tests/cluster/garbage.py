@@ -13,7 +13,7 @@ import zmq
 from actors.address import Address
 from actors.frame_header import Header, encode_prefix
 from kvstore import protocol
-from kvstore.gateway.json.operations import OPERATIONS
+from tests.harness.odd_json import broken_json, odd_json
 
 GIANT_BYTES = 100 << 20
 GIANTS = 4  # each is copied by this process: a few are enough
@@ -21,11 +21,6 @@ SUBSCRIPTIONS = 200
 # To XPUB the first byte 0 or 1 is a subscription, and the sender itself keeps those: this one only travels.
 GIANT_BYTE = b"\x02"
 HANG_UP_SECONDS = 10.0
-JSON_ODDITIES = [
-    "null", "true", "-1", "0", "-0.0", "1.5", "1e300", "1e999", "NaN", "9007199254740992", "[]", "{}",
-    '"9223372036854775807"', '"9223372036854775808"', '"\\udc00"', '"\\u0000"', '"٣"', '{"base64":1}',
-    '{"base64":"é"}', '{"base64":"/w=="}', '{"base64":{}}', '"' + "k" * 5000 + '"',
-]  # fmt: skip
 
 
 def pack(item: object) -> bytes:
@@ -76,23 +71,6 @@ def poison_body(rng: random.Random) -> bytes:
     return b"\x01" + pack([rng.choice([1, 2, 3]), 7, 1000, [body]])
 
 
-def odd_json(rng: random.Random) -> bytes:
-    """A request with the right fields, some of which are odd, missing or repeated."""
-    op = rng.choice(list(OPERATIONS))
-    _, required, optional = OPERATIONS[op]
-    names = required + rng.choices([*optional, *optional, "id", "op", "key", "\\ud800"], k=rng.randrange(3))
-    values = (rng.choice(JSON_ODDITIES) if rng.random() < 0.4 else '"7"' for _ in names)
-    fields = "".join(f',"{name}":{value}' for name, value in zip(names, values) if rng.random() < 0.95)
-    return f'{{"op":"{op}"{fields}}}'.encode()
-
-
-def broken_json(rng: random.Random) -> bytes:
-    whole = odd_json(rng)
-    at = rng.randrange(1, len(whole))
-    part = rng.choice([b"", b"[", b"[],", b'{"a":', b'"', b"\\", b"9", b" ", b'"",', rng.randbytes(2)])
-    return whole[:at] + part * rng.choice([1, 1, 90, 450, 100_000]) + whole[at + rng.choice([0, 1, 999]) :]
-
-
 PAYLOADS: list[Callable[[random.Random], bytes]] = [
     random_bytes, truncated, deep, bomb, false_lengths, wrong_version, unknown_tag, wrong_types, poison_body,
     odd_json, broken_json,
@@ -112,6 +90,7 @@ class Thrower:
         self._planes = [(zmq.DEALER, clients), (zmq.DEALER, peers), (zmq.XSUB, watches)]
         self._deaf = self._connect(zmq.DEALER, clients[0])
         self._cluster_id = cluster_id
+        self._session = self._open_session(clients[0])
         self._giants = 0
         self._topics = 0
         self._asked = 0
@@ -121,12 +100,20 @@ class Thrower:
         found: zmq.Socket[bytes] = self._context.socket(kind)
         found.setsockopt(zmq.LINGER, 0)
         found.setsockopt(zmq.SNDHWM, 100)
-        found.setsockopt(zmq.RCVHWM, 1)  # nothing is ever received here
+        found.setsockopt(zmq.RCVHWM, 1)  # no answer to garbage is ever received
         found.connect(endpoint)
         return found
 
+    def _open_session(self, endpoint: str) -> str:
+        """With a true session, odd JSON passes the check of the cluster's name."""
+        with self._connect(zmq.REQ, endpoint) as asker:
+            asker.send_json({"op": "open_session"})
+            assert asker.poll(int(1e3 * HANG_UP_SECONDS)), f"{endpoint} has opened no session"
+            return asker.recv_json()["session"]
+
     def throw(self) -> None:
         rng = self._rng
+        self._send(rng.choice(self._clients), [odd_json(rng, self._session)])
         self._send(rng.choice(self._clients), [rng.choice(PAYLOADS)(rng)])
         self._send(rng.choice(self._clients), [random_bytes(rng) for _ in range(rng.randrange(1, 5))])
         self._send(rng.choice(self._peers), [self._header(), rng.choice(PAYLOADS)(rng)])
