@@ -45,6 +45,7 @@ campaign-chaos: $(VENV)/.test
 ## name it. In the simulator and then with real nodes; needs namespaces
 campaign-service: $(VENV)/.test
 	$(BIN)/python -m tests.simulator --shape service --seeds $(SEEDS) --first $(FIRST)
+	$(BIN)/python -m tests.simulator --shape json --seeds $(SEEDS) --first $(FIRST) --seconds 10
 	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
 ## [FIRST=1] [MINUTES=15] Outages of any length and restarts behind a long log, with real nodes: no lease
@@ -114,13 +115,14 @@ campaign-garbage: $(VENV)/.test
 	ASSENT_GARBAGE_SECONDS=60 $(BIN)/python -m pytest tests/cluster/test_garbage.py
 	$(BIN)/python -m tests.cluster.habit_search --seconds $(SECONDS) --first $(FIRST)
 
-## [SECONDS=30] [FIRST=1] Send broken HTTP/2, protobuf and JSON to the etcd proxy, and read
-## damaged files
+## [SECONDS=30] [FIRST=1] Send broken HTTP/2, protobuf and JSON to the etcd proxy, send odd JSON to a node,
+## and read damaged files
 campaign-fuzz: $(VENV)/.test
 	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
 	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
 	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/http2/test_http2.py tests/kvstore/archive/test_formats.py \
-	  tests/kvstore/backup/test_bbolt.py tests/raft/replicated/test_values.py
+	  tests/kvstore/backup/test_bbolt.py tests/raft/replicated/test_values.py \
+	  tests/kvstore/gateway/json/test_json_mistakes.py
 
 ## Kill a node a hundred times while it receives snapshots; half a minute
 campaign-kills: $(VENV)/.test

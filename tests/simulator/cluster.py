@@ -35,6 +35,7 @@ from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.bounds import bound_store, bounds_of
 from tests.simulator.clocks import NodeClock, Schedule
 from tests.simulator.disk import HostileDisk, directory_of
+from tests.simulator.keyed import SimulatedGuard
 from tests.simulator.named_subscribers import NamingTransport
 from tests.simulator.network import FaultyNetwork
 from tests.simulator.rules.ledger import Directory, Ledger
@@ -231,7 +232,9 @@ class Cluster:
         swarm = self.swarm
         node.data = self.ledger.directory(node.name, node.storage_id)
         storage = directory.open_log(segment_bytes=swarm.segment_bytes, drops_bodies=True)
-        transport = self._transport()
+        transport, guard = self._transport(), SimulatedGuard() if swarm.has_users else None
+        if guard is not None:
+            transport = self.network.memory.transport(transport.limits, guard)
         node.system = build_system(
             settings,
             cast(Storage, WatchedStorage(storage, node, node.watcher)),
@@ -241,12 +244,14 @@ class Cluster:
             rng=Random(node.rng.getrandbits(64)),
             origin=origin,
             fence=directory.fence(),
+            guard=guard,
         )
         actors = {name: cell.actor for name, cell in node.system._by_name.items()}
         gateway, replication, applier = actors["gateway"], actors["replication"], actors["applier"]
         assert isinstance(gateway, GatewayActor) and isinstance(applier, StoreApplier)
         assert isinstance(replication, ReplicationActor)
-        applier._watch_port = Port(transport.has_subscriber)
+        if guard is None:
+            applier._watch_port = Port(transport.has_subscriber)
         node.core, node.applier, node.gateway = replication._core, applier, gateway
         node.core.config = bounds_of(node.core.config, swarm)
         node.witness = Witness(self.ledger, node.data, node.core, self.trace)

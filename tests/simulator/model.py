@@ -15,7 +15,11 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.protocol_codes import (
+    ADD_KEY,
+    ADD_USER,
+    CHANGE_USER,
     CLOCK_STEPPED,
+    GRANT,
     INTERNAL_BYTE,
     KEEP_HISTORY,
     LEASE_EXPIRE,
@@ -27,6 +31,8 @@ from kvstore.protocol_codes import (
     RAISE_VERSION,
     SWITCH_RULES,
     UPGRADE_NEEDED,
+    USER_EXISTS,
+    USER_NOT_FOUND,
     WITH_MESSAGE,
 )
 from tests.kvstore.state_machine.plain_transaction import holds, is_in
@@ -53,6 +59,31 @@ class Lease:
         self.ends_at_ms: int | None = None  # None: not known before the next tick
 
 
+class Guest:
+    """The only user of a run. It gets one key, and one right that comes and goes. Owned by the model."""
+
+    def __init__(self) -> None:
+        self.number = self.key_number = 0  # 0: not added yet
+        self.granted_at = 0  # the index since which it has its right; 0: it has none
+        self.last_readable = 0  # the revision at which it last lost its right
+
+    def change(self, index: int, revision: int, action: int) -> list[Any]:
+        if action == ADD_USER:
+            self.number = self.number or index
+            return [protocol.OK, revision, index, 1] if self.number == index else [USER_EXISTS]
+        if not self.number:
+            return [USER_NOT_FOUND]
+        if action == ADD_KEY:
+            self.key_number = self.key_number or index
+            return [protocol.OK, revision, self.key_number, int(self.key_number == index)]
+        is_new = (action == GRANT) != bool(self.granted_at)
+        if is_new and action == GRANT:
+            self.granted_at = index
+        elif is_new:
+            self.granted_at, self.last_readable = 0, revision
+        return [protocol.OK, revision, self.number, int(is_new)]
+
+
 class StoreModel:
     """Owned by the oracles."""
 
@@ -67,6 +98,7 @@ class StoreModel:
         self._sessions: dict[int, dict[int, list[Any]]] = {}
         self._floors: dict[int, int] = {}
         self._nonces: dict[bytes, list[Any]] = {}
+        self.guest = Guest()
         self.time_ms = 0
         self.leases: dict[int, Lease] = {}
         self.expired: Callable[[int], None] = _nobody  # told of each lease that a leader ends
@@ -118,6 +150,9 @@ class StoreModel:
             return self._execute(operation, arguments)
         if session not in self._sessions:
             return [protocol.SESSION_EXPIRED]
+        if operation == protocol.CLOSE_SESSION:
+            self._close(session)
+            return [protocol.OK, self.revision]
         results = self._use(session)
         if sequence in results and sequence >= self._floors[session]:
             self.repeats += 1
@@ -148,13 +183,15 @@ class StoreModel:
             self._use(self._nonces[nonce][2])
             return self._nonces[nonce]
         if 0 < self.max_sessions == len(self._sessions):
-            oldest = next(iter(self._sessions))
-            del self._sessions[oldest]
-            self._nonces = {name: opened for name, opened in self._nonces.items() if opened[2] != oldest}
+            self._close(next(iter(self._sessions)))
         self._sessions[index] = {}
         self._floors[index] = 1
         result = self._nonces[nonce] = [protocol.OK, self.revision, index]
         return result
+
+    def _close(self, session: int) -> None:
+        del self._sessions[session]
+        self._nonces = {name: opened for name, opened in self._nonces.items() if opened[2] != session}
 
     def _use(self, session: int) -> dict[int, list[Any]]:
         results = self._sessions[session] = self._sessions.pop(session)
@@ -171,6 +208,8 @@ class StoreModel:
             was_kept = arguments[0] in self.kept_from
             self.kept_from.setdefault(arguments[0], self.revision)
             return [protocol.OK, self.revision, int(was_kept)]
+        if operation == CHANGE_USER:
+            return self.guest.change(self._index, self.revision, arguments[0])
         if operation == LEASE_GRANT:
             return self._grant(*arguments)
         if operation == LEASE_REVOKE:

@@ -7,6 +7,8 @@ short a window. Besides the checks of every run, this must hold:
 
 - Bootstraps and lost disks: two clusters never mix their data. With `--cluster`, the clients' history is not
   checked.
+- `json`, and `service` in the seeds 1, 5, 9 and so on: a write in JSON is applied once, and pages of changes
+  have no gap. A node ends a wait as soon as its keys change, its right is revoked, or its time is up.
 - `library`: each call ends by its deadline. A command is applied at most once, in order, and never after
   `NotApplied`.
 - `pulsed`: a pulse makes no watch miss an event, or promise a revision too early.
@@ -300,6 +302,11 @@ def ailing(swarm: Swarm) -> Swarm:
     )
 
 
+def speaking_json(swarm: Swarm) -> Swarm:
+    """The drawn trouble, with JSON clients beside two binary ones. They free no room for a quota."""
+    return replace(swarm, has_users=True, trees=True, clients=2, quota_bytes=0, many_watches=False)
+
+
 def returning(swarm: Swarm) -> Swarm:
     """For outages, in a world that is otherwise sound. Logs are long, and take their time to apply."""
     return replace(
@@ -322,6 +329,7 @@ DRAWN = "drawn"  # as the seed has it
 SEEDED = "seeded"
 SERVICE = "service"
 BEGINNINGS = "beginnings"
+JSON = "json"
 LIBRARY = "library"
 RETURNS = "returns"
 
@@ -338,6 +346,7 @@ SHAPES: dict[str, Shape] = {
     "default-timeouts": lambda swarm: replace(swarm, heartbeat_ms=50, election_ms=400),
     "distant": distant,
     "forgetful": forgetful,
+    JSON: speaking_json,
     "keeping": keeping,
     "leasing": leasing,
     LIBRARY: embedded,

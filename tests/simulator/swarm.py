@@ -91,6 +91,7 @@ class Swarm:
     halved_timeouts: bool = False  # every other node has half the election timeout, as the nodes of 0.1.0
     # Members.
     spares: bool = False  # voters die for good, one after the other, and spares take their places
+    has_users: bool = False  # nodes know their clients by keys, and check their rights
 
     @property
     def election_seconds(self) -> float:

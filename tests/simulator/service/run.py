@@ -75,7 +75,7 @@ class ServiceSimulation(Simulation):
 
     def _assemble(self, rng: Random) -> None:
         self._rng = rng
-        oracles = Oracles(self.trace)
+        oracles = self.oracles = Oracles(self.trace)
         self.cluster = Cluster(self.schedule, Random(rng.getrandbits(64)), self.swarm, self.trace, oracles)
         oracles.cluster = self.cluster
         self.fed: list[tuple[float, int]] = []
@@ -109,12 +109,16 @@ class ServiceSimulation(Simulation):
         self._sickness.heal()
         until = schedule.now + FORGET_SECONDS
         self._refuse(self._unserved(ailments.RECOVERY_SECONDS))
-        for each in self._customers:
-            each.is_done = True  # an idle cluster is cheaper to simulate
+        self._dismiss_clients()
         while any(ailments.misdiagnosed(results := self._doctor(), None)):
             due = [each for each in results if each.check not in ailments.RECENT or schedule.now > until]
             self._refuse(ailments.misdiagnosed(due, None))
             schedule.run_until(schedule.now + SPAN_SECONDS)
+
+    def _dismiss_clients(self) -> None:
+        """An idle cluster is cheaper to simulate."""
+        for each in self._customers:
+            each.is_done = True
 
     def _unserved(self, grace_seconds: float = 0.0) -> list[str]:
         """Lets the grace and one span pass, and judges the span."""
