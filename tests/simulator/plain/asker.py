@@ -59,8 +59,12 @@ class Asker:
         """Does nothing if more than `sent` frames were sent, because then a later attempt is under way."""
         if not self.pending or sent != len(self._sent):
             return
+        if self._workload.is_closing:
+            self.pending[0].fields.pop("wait", 0)  # the end of a run allows time for only one wait
+        # A dead node takes no connection, so a program spends no whole wait on it.
+        nodes = [node.name for node in self._cluster.living()] or list(self._cluster.nodes)
         for _ in range(1 + (self._rng.random() < self._cluster.swarm.hedge)):
-            link = self._link(self._rng.choice(sorted(self._cluster.nodes)))
+            link = self._link(self._rng.choice(nodes))
             for request in self.pending:
                 fields = [*request.fields.items(), ("id", len(self._sent))]
                 self._rng.shuffle(fields)  # a repetition may be spelled differently
