@@ -90,7 +90,6 @@ class Thrower:
         self._planes = [(zmq.DEALER, clients), (zmq.DEALER, peers), (zmq.XSUB, watches)]
         self._deaf = self._connect(zmq.DEALER, clients[0])
         self._cluster_id = cluster_id
-        self._session = self._open_session(clients[0])
         self._giants = 0
         self._topics = 0
         self._asked = 0
@@ -100,20 +99,12 @@ class Thrower:
         found: zmq.Socket[bytes] = self._context.socket(kind)
         found.setsockopt(zmq.LINGER, 0)
         found.setsockopt(zmq.SNDHWM, 100)
-        found.setsockopt(zmq.RCVHWM, 1)  # no answer to garbage is ever received
+        found.setsockopt(zmq.RCVHWM, 1)  # nothing is ever received here
         found.connect(endpoint)
         return found
 
-    def _open_session(self, endpoint: str) -> str:
-        """With a true session, odd JSON passes the check of the cluster's name."""
-        with self._connect(zmq.REQ, endpoint) as asker:
-            asker.send_json({"op": "open_session"})
-            assert asker.poll(int(1e3 * HANG_UP_SECONDS)), f"{endpoint} has opened no session"
-            return asker.recv_json()["session"]
-
     def throw(self) -> None:
         rng = self._rng
-        self._send(rng.choice(self._clients), [odd_json(rng, self._session)])
         self._send(rng.choice(self._clients), [rng.choice(PAYLOADS)(rng)])
         self._send(rng.choice(self._clients), [random_bytes(rng) for _ in range(rng.randrange(1, 5))])
         self._send(rng.choice(self._peers), [self._header(), rng.choice(PAYLOADS)(rng)])

@@ -7,6 +7,9 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
+
+import zmq
 
 from kvstore.client import Client
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
@@ -19,7 +22,9 @@ from raft.core.messages import (
 )
 from tests.cluster.forgery import Forger
 from tests.cluster.garbage import Thrower
+from tests.harness.odd_json import broken_json, odd_json
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 
 # `make campaign NAME=garbage` throws for a minute.
 SECONDS = float(os.environ.get("ASSENT_GARBAGE_SECONDS", "6"))
@@ -42,6 +47,8 @@ BATCH = 4_000
 # Each batch of gets writes its keys first. The nodes keep all writes as history, which is not the garbage's
 # growth, so there must be few of them.
 KEYS = WRITES = 10
+JSON_IN_FLIGHT = 100
+JSON_ANSWER_MS = 90_000  # a request may wait for a minute
 
 
 def load(cluster: ProcessCluster, kind: str, total: int) -> LoadResult:
@@ -117,6 +124,38 @@ def test_garbage_ends_no_node_grows_no_memory_and_falsifies_no_answer(tmp_path: 
         with Client(cluster.endpoints) as client:
             assert client.put("/after", "garbage").revision > 1
         check_forgery(cluster, forger, terms)
+
+
+def test_odd_json_in_a_true_session_is_answered_and_harms_nobody(tmp_path: Path) -> None:
+    """The thrower's sessions are of another cluster, so their writes reach no leader."""
+    with (
+        ProcessCluster(tmp_path, arguments=PATIENT) as cluster,
+        Client(cluster.endpoints) as client,
+        zmq.Context() as context,
+        context.socket(zmq.DEALER) as dealer,
+    ):
+        dealer.linger, dealer.rcvtimeo = 0, JSON_ANSWER_MS
+        for endpoint in cluster.endpoints:
+            dealer.connect(endpoint)
+        session = wait_for(
+            lambda: dealer.send_json({"op": "open_session"}) or dealer.recv_json().get("session")
+        )
+        revision = client.put("/kept", "").revision
+        terms, rng, errors = cluster.terms(), Random(1), set()
+
+        def send() -> None:
+            dealer.send(rng.choice([odd_json, odd_json, broken_json])(rng, session))
+
+        def receive() -> None:
+            errors.add(dealer.recv_json().get("error"))
+
+        for _ in range(JSON_IN_FLIGHT):
+            send()
+        throw_for(SECONDS / 2, *[send, receive] * JSON_IN_FLIGHT)
+        for _ in range(JSON_IN_FLIGHT):
+            receive()
+        assert errors >= {None, "bad_request", "condition_failed"}
+        assert cluster.terms() == terms and client.get("/kept").mod_revision == revision
 
 
 def check_forgery(cluster: ProcessCluster, forger: Forger, terms: dict[str, int]) -> None:
