@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from actors import Actor
 from kvstore import protocol
@@ -19,16 +18,14 @@ from kvstore.gateway.json.operations import (
     complete_opening,
     translate,
 )
-from kvstore.gateway.json.rendering import FOREIGN_SESSION, WRONG_CLUSTER
+from kvstore.gateway.json.rendering import FOREIGN_SESSION, NO_NAME_YET, WRONG_CLUSTER
 from kvstore.gateway.json.sessions import cluster_name
 from kvstore.gateway.json.waiting import Waits
 from kvstore.gateway.overview import Sources
 from kvstore.gateway.pending_requests import PendingFrame
-from kvstore.gateway.refusals import CAUSES
+from kvstore.gateway.refusals import CAUSES, Cause
 from kvstore.gateway.replies import Replies
 from raft.actor_messages import Propose, Reason
-
-_NO_NAME_YET: Final = CAUSES[Reason.NO_LEADER]
 
 
 class JsonRequests:
@@ -142,7 +139,7 @@ class JsonRequests:
         if self._cluster and request.cluster in names and request.session_cluster in names:
             return True
         if self._gate.out_of_service or not self._cluster:  # such a node may itself be the one that is wrong
-            self._replies.refuse(frame, self._gate.out_of_service or _NO_NAME_YET)
+            self._replies.refuse(frame, self._gate.out_of_service or Cause(protocol.NO_LEADER, NO_NAME_YET))
         else:
             text = FOREIGN_SESSION if request.cluster in names else WRONG_CLUSTER
             self._replies.json.send_result(frame, request, text + request.tail)

@@ -118,6 +118,7 @@ def test_a_node_that_does_not_know_its_cluster_s_name_calls_no_name_wrong():
     client = Plain(cluster, cluster.leader())
     answers = client.ask("status"), client.ask("open_session"), client.ask("get", key="/a", cluster="some")
     assert {(each["error"], each["retry"]) for each in answers} == {("no_leader", True)}
+    assert all("members have started" in each["message"] for each in answers)
 
 
 def test_the_leader_closes_only_a_user_s_least_recently_used_json_sessions(service, monkeypatch):
