@@ -82,6 +82,7 @@ nav:
           - docs/recipes/cache.md
           - docs/recipes/settings.md
       - docs/history.md
+      - docs/node.md
       - docs/zeromq.md
       - docs/etcd.md
       - examples/README.md

@@ -1,4 +1,4 @@
-"""make dist: builds wheel, source archive and chart of the last commit, and tries them as a user would.
+"""make dist: builds the packages and the chart of the last commit, and tries them as a user would.
 
 Prints a line for each step that passed. The results go to dist/ only if all have. Nothing is published.
 """
@@ -11,6 +11,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from tests.node import guide
+from tests.node import package as node_package
 from tests.project.tree import ROOT
 from tests.release import packages
 from tests.release.installation import install, take_tour
@@ -31,6 +33,11 @@ def build_and_try(scratch: Path, helm: str, tag: str | None, image: str | None) 
         home = Path(tempfile.mkdtemp(dir=scratch))
         take_tour(install(package, home / "venv"), home, version)
         say(f"{package.name} is installed, and shows the README's tour")
+    packed = node_package.pack(node_package.build(scratch / "node", clone), results / "npm")
+    guide.install(packed, scratch / "app", clone)
+    for has_keys in (False, True):
+        guide.run_examples(scratch / "app", has_keys=has_keys)
+    say(f"{packed.name} is installed, and runs its guide from JavaScript and TypeScript")
     chart = packages.build_chart(clone, results / "chart", helm, image)
     say(f"{chart.name} is built, and renders")
     return results
@@ -49,6 +56,8 @@ def main() -> int:
     helm = shutil.which(arguments.helm)
     if helm is None:
         parser.error(f"there is no program {arguments.helm}: install Helm, or run `make dist` without HELM")
+    if shutil.which("npm") is None:
+        parser.error("there is no program npm: install Node.js 20 or later")
     # What an earlier run has left must not pass for the result of this one.
     shutil.rmtree(DIST, ignore_errors=True)
     with tempfile.TemporaryDirectory(prefix="assent-dist-") as scratch:

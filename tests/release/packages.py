@@ -19,6 +19,7 @@ from tests.project.tree import PACKAGES
 
 COMMAND_SECONDS = 900
 CHART = "deploy/helm"
+NODE = "clients/node"
 # What setuptools adds to the files of the repository.
 _METADATA = re.compile(r"PKG-INFO|[^/]+\.(?:egg|dist)-info/.*")
 
@@ -55,10 +56,13 @@ def version_of(clone: Path, tag: str | None) -> str:
     setup.read(clone / "setup.cfg", encoding="utf-8")
     version = setup["metadata"]["version"]
     chart = yaml.safe_load((clone / CHART / "Chart.yaml").read_text(encoding="utf-8"))
-    # Helm demands a semantic version, in which 1.0.0.dev0 is 1.0.0-dev.0, and 1.0.0rc1 is 1.0.0-rc.1.
+    # Helm and npm demand a semantic version: 1.0.0.dev0 is 1.0.0-dev.0, and 1.0.0rc1 is 1.0.0-rc.1.
     semantic = re.sub(r"\.?([a-z]+)(\d+)$", r"-\1.\2", version)
     if (chart["version"], chart["appVersion"]) != (semantic, version):
         raise Unfit(f"{CHART}/Chart.yaml must have version {semantic} and appVersion {version}")
+    for name in (f"{NODE}/package.json", f"{NODE}/package-lock.json"):
+        if json.loads((clone / name).read_text(encoding="utf-8"))["version"] != semantic:
+            raise Unfit(f"{name} must have version {semantic}")
     if tag is not None:
         if tag != f"v{version}":
             raise Unfit(f"setup.cfg has the version {version}, so the tag must be v{version}, and not {tag}")

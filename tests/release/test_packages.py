@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.project.tree import ROOT
-from tests.release.packages import CHART, Unfit, check_files, version_of
+from tests.release.packages import CHART, NODE, Unfit, check_files, version_of
 
 
 def tree(folder: Path, version: str, chart: str, heading: str) -> Path:
@@ -15,6 +15,9 @@ def tree(folder: Path, version: str, chart: str, heading: str) -> Path:
     (folder / CHART).mkdir(parents=True)
     (folder / CHART / "Chart.yaml").write_text(f"version: {chart}\nappVersion: {version}\n")
     (folder / "CHANGELOG.md").write_text(f"# Changes\n\n## {heading}\n\n## 1.0.0\n")
+    (folder / NODE).mkdir(parents=True)
+    for name in ("package.json", "package-lock.json"):
+        (folder / NODE / name).write_text(f'{{"version": "{chart}"}}')
     return folder
 
 
@@ -38,6 +41,12 @@ def test_a_release_may_have_the_tag_of_its_version(tmp_path: Path, version: str,
 def test_a_forgotten_place_is_named(tmp_path: Path, chart: str, heading: str, tag: str, said: str) -> None:
     with pytest.raises(Unfit, match=said):
         version_of(tree(tmp_path, "1.2.3", chart, heading), tag)
+
+
+def test_the_package_for_node_has_the_same_version(tmp_path: Path) -> None:
+    (tree(tmp_path, "1.2.3", "1.2.3", "1.2.3") / NODE / "package.json").write_text('{"version": "1.2.2"}')
+    with pytest.raises(Unfit, match=r"package\.json must have version 1\.2\.3"):
+        version_of(tmp_path, None)
 
 
 def test_a_package_has_its_files_and_its_metadata_and_nothing_else() -> None:

@@ -1,0 +1,31 @@
+// Checks of arguments, for callers without a compiler.
+
+import type { CallOptions } from "./types.js";
+
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
+
+export function demand(holds: unknown, message: string): asserts holds {
+  if (!holds) throw new TypeError(message);
+}
+
+export function whole(name: string, given: unknown, least = 0): number {
+  demand(Number.isSafeInteger(given) && Number(given) >= least, `${name} must be a whole number from ${least} on`);
+  return given as number;
+}
+
+/** Refuses unknown fields, because a misspelt condition would make a write unconditional. */
+export function checkFields(name: string, given: unknown, known: readonly string[]): void {
+  demand(Object.prototype.toString.call(given) === "[object Object]", `${name} must be a plain object`);
+  for (const field of Object.keys(given as object)) {
+    if (!known.includes(field)) throw new TypeError(`${field} is unknown in ${name}: use ${known.join(", ")}`);
+  }
+}
+
+export function checkOptions(options: CallOptions & { bytes?: boolean }, ...known: string[]): void {
+  checkFields("the options", options, [...known, "signal"]);
+  const { signal, timeoutMs = Infinity, bytes = false } = options;
+  demand(signal === undefined || signal instanceof AbortSignal, "signal must be an AbortSignal");
+  demand(typeof bytes === "boolean", "bytes must be true or false");
+  const fitsTimer = typeof timeoutMs === "number" && timeoutMs > 0 && timeoutMs <= LONGEST_TIMER_MS;
+  demand(fitsTimer || timeoutMs === Infinity, "timeoutMs must be above 0 and at most 24 days, or Infinity");
+}

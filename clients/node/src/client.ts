@@ -1,0 +1,224 @@
+// The public calls. Each checks its arguments before anything is sent.
+
+import { checkFields, checkOptions, demand, whole } from "./checks.js";
+import { AssentError, hasCode } from "./errors.js";
+import { RenewedLease } from "./lease.js";
+import { withLock } from "./lock.js";
+import { pages } from "./pages.js";
+import { ignore, onAbort, sharedDeadline } from "./signals.js";
+import { Transport } from "./transport/transport.js";
+import type * as T from "./types.js";
+import { follow, untilClosed, watch, watchCluster } from "./watches.js";
+import { type Answer, decodeKey, decodeRecord, encodeKey, encodePrefix, type Request } from "./wire.js";
+import { Write } from "./writes.js";
+
+const DEFAULT_TTL_SECONDS = 10;
+
+/** Returns a client once a node has answered. The client keeps the process alive until `close()`. */
+export async function connect(options: T.ConnectOptions = {}): Promise<Client> {
+  checkOptions(options, "endpoints", "keys", "timeoutMs");
+  const client = new Client(new Transport(options));
+  try {
+    await client.status({ signal: options.signal });
+    return client;
+  } catch (error) {
+    await client.close();
+    throw error;
+  }
+}
+
+export class Client {
+  readonly #transport: Transport;
+  #closed: Promise<void> | undefined;
+
+  /** @internal */
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** Returns the record of a key, or null. It reflects every write that was acknowledged before the call. */
+  async get<Bytes extends boolean = false>(
+    key: string,
+    options: T.CallOptions & T.BytesOption<Bytes> = {},
+  ): Promise<T.KeyRecord<T.Value<Bytes>> | null> {
+    checkOptions(options, "bytes", "timeoutMs");
+    const answer = await this.#transport.calls.ask({ op: "get", key: encodeKey(key) }, options);
+    return answer.value === null ? null : decodeRecord(answer, options.bytes);
+  }
+
+  /** Stores a value. Like every write, it is applied at most once, however often the client has to send it. */
+  async put(key: string, value: string | Uint8Array, options: T.PutOptions = {}): Promise<T.PutResult> {
+    checkOptions(options, "lease", "ttlSeconds", "when", "message", "timeoutMs");
+    const write = new Write([{ op: "put", key, value, lease: options.lease }], options);
+    const answer =
+      options.ttlSeconds === undefined
+        ? this.#transport.calls.ask(write.request, options)
+        : this.#putExpiring(write, options);
+    return { revision: (await answer).revision };
+  }
+
+  /** Deletes a key. A missing key is no error. */
+  delete(key: string, options: T.WriteOptions = {}): Promise<T.WriteResult> {
+    return this.#write([{ op: "delete", key }], options);
+  }
+
+  /** Deletes all keys that begin with `prefix`. So "/app" also covers "/apple". */
+  deletePrefix(prefix: string, options: T.WriteOptions = {}): Promise<T.WriteResult> {
+    return this.#write([{ op: "deletePrefix", prefix }], options);
+  }
+
+  /** Applies all steps in one revision, or fails with `condition_failed`. */
+  async txn(transaction: T.Transaction, options: Omit<T.WriteOptions, "when"> = {}): Promise<T.WriteResult> {
+    checkFields("the transaction", transaction, ["when", "then"]);
+    checkOptions(options, "message", "timeoutMs");
+    return this.#write(transaction.then, { ...options, when: transaction.when });
+  }
+
+  /** Yields the records of a prefix in order, all from one revision. Each page has its own deadline. */
+  list<Bytes extends boolean = false>(
+    prefix: string,
+    options: T.CallOptions & T.BytesOption<Bytes> = {},
+  ): AsyncGenerator<T.KeyRecord<T.Value<Bytes>>, void> {
+    checkOptions(options, "bytes", "timeoutMs");
+    return this.#items({ op: "list", prefix: encodePrefix(prefix) }, options, (page) =>
+      page.items.map((item) => decodeRecord(item, options.bytes)),
+    );
+  }
+
+  /** Yields the names directly below a path, all from one revision. Each page has its own deadline. */
+  children(path: string, options: T.CallOptions = {}): AsyncGenerator<T.Child, void> {
+    checkOptions(options, "timeoutMs");
+    demand(typeof path === "string" && path.startsWith("/"), "path must be a string that begins with /");
+    return this.#items({ op: "children", path: encodeKey(path, "path") }, options, (page) =>
+      page.children.map((each) => ({
+        name: decodeKey(each.name),
+        hasValue: each.has_value,
+        hasChildren: each.has_children,
+      })),
+    );
+  }
+
+  /** Returns one node's own view, which may be old. It is no health check. */
+  async status(options: T.CallOptions = {}): Promise<T.Status> {
+    checkOptions(options, "timeoutMs");
+    const answer = await this.#transport.control.ask({ op: "status" }, options);
+    const { cluster, leader, term, members, node, release } = answer;
+    return { cluster, leader, term, members, node, release, localRevision: answer.local_revision };
+  }
+
+  /** Yields each change of a prefix once and in order. Throws if the history is gone or the cluster is another. */
+  watch<Bytes extends boolean = false>(
+    prefix: string,
+    options: T.WatchOptions<Bytes> = {},
+  ): AsyncGenerator<T.WatchEvent<T.Value<Bytes>>, void> {
+    checkOptions(options, "afterRevision", "bytes");
+    const { afterRevision, signal } = options;
+    const [transport, encoded] = [this.#transport, encodePrefix(prefix)];
+    const start =
+      afterRevision === undefined
+        ? transport.calls.ask({ op: "list", prefix: encoded, limit: 1 }, { signal, timeoutMs: Infinity })
+        : Promise.resolve({ cluster: transport.nodes.cluster, revision: whole("afterRevision", afterRevision) });
+    start.catch(ignore); // the loop gets the error, if it ever begins
+    return untilClosed(transport, watch(transport, encoded, start, options), signal);
+  }
+
+  /** Yields a snapshot of a prefix, and then each change. Where `watch` would throw, a new snapshot comes. */
+  follow<Bytes extends boolean = false>(
+    prefix: string,
+    options: T.AbortOptions & T.BytesOption<Bytes> = {},
+  ): AsyncGenerator<T.FollowEvent<T.Value<Bytes>>, void> {
+    checkOptions(options, "bytes");
+    return untilClosed(this.#transport, follow(this.#transport, encodePrefix(prefix), options), options.signal);
+  }
+
+  /** Yields the leader and the members, at once and whenever they have changed. */
+  watchCluster(options: T.AbortOptions = {}): AsyncGenerator<T.ClusterView, void> {
+    checkOptions(options);
+    return untilClosed(this.#transport, watchCluster(this.#transport, options.signal), options.signal);
+  }
+
+  /** Returns a lease that renews itself. The options `timeoutMs` and `signal` concern only the grant. */
+  async lease(options: T.LeaseOptions = {}): Promise<T.Lease> {
+    const lease = await RenewedLease.grant(this.#transport, ttlOf(options), this.#deadline(options));
+    onAbort(lease.signal, () => {
+      if (this.#transport.closing.aborted) lease.revoke().catch(ignore);
+    });
+    return lease;
+  }
+
+  /**
+   * Runs `work` while holding a lock, and returns its result. After a loss, it rejects once `work` has ended.
+   * It waits for its turn without a limit, unless this call has a `timeoutMs`.
+   */
+  async lock<Result>(
+    name: string,
+    work: (lock: T.HeldLock) => Result | PromiseLike<Result>,
+    options: T.LeaseOptions = {},
+  ): Promise<Result> {
+    demand(typeof name === "string" && /[^/]/.test(name), "name must be a string with more than slashes");
+    demand(typeof work === "function", "work must be a function");
+    const [base, ttl] = [name.replace(/\/+$/, ""), ttlOf(options)];
+    encodeKey(`${base}/${"f".repeat(16)}`, "name with a lease id");
+    const done = withLock(
+      this.#transport,
+      base,
+      ttl,
+      work,
+      sharedDeadline(options.timeoutMs ?? Infinity, options.signal),
+    );
+    this.#transport.finishBeforeClose(done);
+    return done;
+  }
+
+  /** Fails open calls, ends watches, and gives up leases and locks. It waits about 3 s at most, and never rejects. */
+  close(): Promise<void> {
+    this.#closed ??= this.#transport.close();
+    return this.#closed;
+  }
+
+  #deadline({ timeoutMs = this.#transport.timeoutMs, signal }: T.CallOptions): T.CallOptions {
+    return sharedDeadline(timeoutMs, signal);
+  }
+
+  async #write(steps: readonly T.Step[], options: T.WriteOptions): Promise<T.WriteResult> {
+    checkOptions(options, "when", "message", "timeoutMs");
+    const { revision, deleted = 0 } = await this.#transport.calls.ask(new Write(steps, options).request, options);
+    return { revision, deleted };
+  }
+
+  async #putExpiring(write: Write, options: T.PutOptions): Promise<Answer> {
+    demand(!options.lease, "ttlSeconds gives the key a lease of its own: leave out lease");
+    const [ttl, deadline] = [whole("ttlSeconds", options.ttlSeconds, 1), this.#deadline(options)];
+    const { calls, control } = this.#transport;
+    const { lease, cluster } = await calls.ask({ op: "grant_lease", ttl }, deadline);
+    try {
+      write.attach(lease, cluster);
+      return await calls.ask(write.request, deadline, true);
+    } catch (error) {
+      // A failover between the two requests can outlast a short lease.
+      if (hasCode(error, "lease_not_found")) return this.#putExpiring(write, { ...options, ...deadline });
+      // Otherwise failed conditions would use up the cluster's leases.
+      if (error instanceof AssentError && !error.mayHaveApplied)
+        this.#transport.finishBeforeClose(control.ask({ op: "revoke_lease", lease, cluster }, {}));
+      throw error;
+    }
+  }
+
+  async *#items<Item>(
+    request: Request,
+    options: T.CallOptions,
+    itemsOf: (page: Answer) => Item[],
+  ): AsyncGenerator<Item, void> {
+    for await (const page of pages(this.#transport.calls, request, options)) {
+      for (const item of itemsOf(page)) {
+        this.#transport.throwIfEnded(options.signal);
+        yield item;
+      }
+    }
+  }
+}
+
+function ttlOf(options: T.LeaseOptions): number {
+  checkOptions(options, "ttlSeconds", "timeoutMs");
+  return whole("ttlSeconds", options.ttlSeconds ?? DEFAULT_TTL_SECONDS, 1);
+}

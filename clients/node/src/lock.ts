@@ -1,0 +1,154 @@
+// A lock as a queue of keys, by the rules of section 16 of docs/protocol.md.
+
+import { AssentError, aborted, hasCode } from "./errors.js";
+import { RenewedLease } from "./lease.js";
+import { nextChanges, type Position, pages } from "./pages.js";
+import { checkOnRead, ignore, onAbort, sharedDeadline } from "./signals.js";
+import type { Transport } from "./transport/transport.js";
+import type { CallOptions, HeldLock } from "./types.js";
+import { decodeKey, encodeKey, type WireRecord } from "./wire.js";
+
+const RESTART_PAUSE_MS = 100;
+const RELEASE_MS = 5000;
+
+export type Work<T> = (lock: HeldLock) => T | PromiseLike<T>;
+
+export async function withLock<T>(
+  transport: Transport,
+  name: string,
+  ttl: number,
+  work: Work<T>,
+  options: CallOptions,
+): Promise<T> {
+  while (true) {
+    const contender = new Contender(transport, name, await RenewedLease.grant(transport, ttl, options), options.signal);
+    let position: Position | undefined;
+    try {
+      position = await contender.acquire(options.timeoutMs ?? Infinity);
+      if (position && !contender.signal.aborted) return await contender.hold(position, work);
+    } finally {
+      const left = contender.leave();
+      if (position) await left; // a caller that gives up must not wait for an outage, too
+    }
+    await transport.pause(RESTART_PAUSE_MS, options.signal);
+  }
+}
+
+/** One place in the queue. It ends with its lease. */
+class Contender {
+  readonly #stop = new AbortController();
+  readonly signal: AbortSignal = checkOnRead(this.#stop.signal, () => this.lease.check());
+  readonly #stopListening: () => void;
+  readonly #key: string;
+  #token = 0;
+
+  constructor(
+    private readonly transport: Transport,
+    private readonly name: string,
+    private readonly lease: RenewedLease,
+    signal: AbortSignal | undefined,
+  ) {
+    this.#key = `${name}/${BigInt(lease.id).toString(16)}`;
+    // The caller's signal leaves the lease alone, because the work may need time to stop.
+    this.#stopListening = onAbort(signal, () => this.#stop.abort(aborted(signal?.reason)));
+    onAbort(lease.signal, () => {
+      const { reason } = lease.signal;
+      this.#stop.abort(
+        hasCode(reason, "closed")
+          ? reason
+          : new AssentError("lock_lost", `${name} is no longer held, because ${reason.message}`),
+      );
+    });
+  }
+
+  /** Returns where this contender became the first, or nothing if it has lost its place. */
+  async acquire(timeoutMs: number): Promise<Position | undefined> {
+    const options = sharedDeadline(timeoutMs, this.signal);
+    const { id: lease, cluster } = this.lease;
+    try {
+      const put = { op: "put", key: encodeKey(this.#key), value: "", lease, cluster };
+      this.#token = (await this.transport.locks.ask(put, options)).revision;
+      return await this.#waitInQueue(options);
+    } catch (error) {
+      if (hasCode(error, "aborted", "lease_not_found", "wrong_cluster", "outcome_unknown")) return undefined;
+      const { code, message } = error as AssentError;
+      throw error instanceof AssentError ? new AssentError(code, `${this.name} was not acquired: ${message}`) : error;
+    }
+  }
+
+  async hold<T>(position: Position, work: Work<T>): Promise<T> {
+    this.#guardKey(position).catch((error) => this.lease.lose(error.message));
+    const fence = { key: this.#key, createRevision: this.#token, cluster: this.lease.cluster };
+    try {
+      return await work({ token: this.#token, signal: this.signal, fence });
+    } finally {
+      this.signal.throwIfAborted(); // a loss outranks the result, and the error that the loss has caused
+    }
+  }
+
+  /** If the cluster does not answer, the lease expires. */
+  leave(): Promise<void> {
+    this.#stopListening();
+    const done = new AbortController();
+    this.lease
+      .revoke({ timeoutMs: 60_000 })
+      .catch(ignore)
+      .then(() => done.abort());
+    return this.transport.pause(RELEASE_MS, done.signal).catch(ignore);
+  }
+
+  async #waitInQueue(options: CallOptions): Promise<Position | undefined> {
+    while (true) {
+      try {
+        const { isQueued, ahead, position } = await this.#readQueue(options);
+        if (!isQueued) return undefined;
+        if (!ahead) return position;
+        await nextChanges(this.transport, { key: ahead.key }, position, options);
+      } catch (error) {
+        if (!hasCode(error, "compacted")) throw error;
+      }
+    }
+  }
+
+  async #readQueue(options: CallOptions) {
+    const position = { cluster: this.lease.cluster, revision: 0 };
+    const request = { op: "list", prefix: encodeKey(`${this.name}/`), cluster: position.cluster };
+    let isQueued = false;
+    let ahead: WireRecord | undefined;
+    for await (const page of pages(this.transport.locks, request, options)) {
+      position.revision = page.revision;
+      isQueued ||= page.items.some((item) => this.#isOwn(item));
+      for (const item of page.items) {
+        const isNearer = item.create_revision < this.#token && item.create_revision > (ahead?.create_revision ?? 0);
+        if (isNearer && this.#contends(item)) ahead = item;
+      }
+    }
+    return { isQueued, ahead, position };
+  }
+
+  /** Ends the lease when the key is gone or has another lease. A new value is no loss. */
+  async #guardKey(position: Position): Promise<void> {
+    const [key, options] = [encodeKey(this.#key), { signal: this.lease.signal, timeoutMs: Infinity }];
+    while (true) {
+      const answer = await nextChanges(this.transport, { key }, position, options).catch((error) => {
+        if (!hasCode(error, "compacted")) throw error;
+        return this.transport.locks.ask({ op: "get", key, cluster: this.lease.cluster }, options);
+      });
+      if (!(answer.events ?? [answer]).every((record) => this.#isOwn(record)))
+        return this.lease.lose("its key is gone");
+      position = answer;
+    }
+  }
+
+  #isOwn(record: WireRecord): boolean {
+    return record.create_revision === this.#token && String(record.lease) === this.lease.id;
+  }
+
+  #contends({ key, lease }: WireRecord): boolean {
+    const digits = decodeKey(key)
+      .slice(this.name.length)
+      .replace(/^\/(read\/|write\/)?0*/, "")
+      .toLowerCase();
+    return digits === String(lease) || digits === BigInt(lease).toString(16);
+  }
+}

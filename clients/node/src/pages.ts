@@ -1,0 +1,48 @@
+// Reads that take several requests: the pages of a listing, and of the changes after a revision.
+
+import type { Lane } from "./transport/lane.js";
+import type { Transport } from "./transport/transport.js";
+import type { CallOptions } from "./types.js";
+import type { Answer, Request, Text } from "./wire.js";
+
+const WAIT_SECONDS = 20;
+const POLL_MS = 1000;
+
+/** A revision means something only in its cluster. */
+export interface Position {
+  cluster: string;
+  revision: number;
+}
+
+/** Yields the pages of `list` or `children`, all at the revision of the first. */
+export async function* pages(lane: Lane, request: Request, options: CallOptions): AsyncGenerator<Answer> {
+  let page = await lane.ask(request, options);
+  const { cluster, revision } = page;
+  yield page;
+  while (page.more) {
+    const last = request.op === "list" ? page.items.at(-1)?.key : page.children.at(-1)?.name;
+    // Behind a burst of writes, the revision could be compacted.
+    page = await lane.ask({ ...request, cluster, revision, start_after: last }, options, true);
+    yield page;
+  }
+}
+
+/** Waits for the next page that has events. */
+export async function nextChanges(
+  transport: Transport,
+  range: { key: Text } | { prefix: Text },
+  { cluster, revision }: Position,
+  options: CallOptions,
+): Promise<Answer> {
+  while (true) {
+    const request = { op: "changes", ...range, cluster, after_revision: revision };
+    let page = await transport.waitLane().ask({ ...request, wait: WAIT_SECONDS }, options);
+    // The node or the user has too many waits. Asking for a place again and again could hide changes for ever.
+    const mustPoll = !page.ok;
+    if (mustPoll) page = await transport.waitLane().ask(request, options);
+    if (page.events.length) return page;
+    if (mustPoll && !page.more)
+      await transport.pause(Math.min(POLL_MS, Math.max(1, options.timeoutMs ?? POLL_MS)), options.signal);
+    revision = page.revision;
+  }
+}

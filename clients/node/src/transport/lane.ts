@@ -1,0 +1,173 @@
+// A queue of calls with its own session, and its own link to each node. It repeats a call until that is settled.
+
+import type { AssentError, ErrorCode } from "../errors.js";
+import type { CallOptions } from "../types.js";
+import type { Answer, Request } from "../wire.js";
+import { Call, type CallOwner } from "./call.js";
+import type { Link } from "./link.js";
+import type { Nodes } from "./nodes.js";
+import { Session } from "./session.js";
+
+const MAX_ACTIVE = 500;
+const MAX_ACTIVE_BYTES = 4 << 20;
+
+export class Lane implements CallOwner {
+  readonly #queued = new Set<Call>();
+  /** Never run to its end. A new iterator for each call would have to skip all deleted entries. */
+  readonly #queue = this.#queued.values();
+  /** A call stays here between its attempts, so retries add no load. */
+  readonly #active = new Set<Call>();
+  /** The active calls that are due for an attempt. */
+  readonly #due = new Set<Call>();
+  #activeBytes = 0;
+  #session: Session | undefined;
+  #isOpeningSession = false;
+  #isFlushPlanned = false;
+  #endedBy: AssentError | undefined;
+
+  constructor(
+    private readonly number: number,
+    private readonly nodes: Nodes,
+    private readonly timeoutMs: number,
+  ) {}
+
+  /** Whether a further call would be sent at once. */
+  get hasRoom(): boolean {
+    const unanswered = this.nodes.best?.links.get(this.number)?.unanswered.size ?? 0;
+    return Math.max(this.#queued.size + this.#active.size, unanswered) < MAX_ACTIVE;
+  }
+
+  /** `skipsQueue` is for the next step of a call that has had its turn. */
+  ask(request: Request, { timeoutMs = this.timeoutMs, signal }: CallOptions, skipsQueue = false): Promise<Answer> {
+    return new Promise((resolve, reject) => {
+      if (this.#endedBy) throw this.#endedBy;
+      const call = new Call(request, this, resolve, reject);
+      if (skipsQueue) this.#activate(call);
+      else this.#queued.add(call);
+      call.limit(timeoutMs, signal);
+      this.planFlush();
+    });
+  }
+
+  /** Sending later keeps a signal that aborts many calls from sending those that it has not reached yet. */
+  planFlush(): void {
+    if (this.#isFlushPlanned || !(this.#queued.size || this.#due.size)) return;
+    this.#isFlushPlanned = true;
+    process.nextTick(() => this.#flush());
+  }
+
+  /** Repeats the calls that a frozen or cut-off node holds, if there is a better node. */
+  tick(): void {
+    for (const node of this.nodes.best?.isHealthy ? this.nodes.all : []) {
+      const link = node.links.get(this.number);
+      if (!link?.unanswered.size || node.isHealthy) continue;
+      for (const call of this.#active) if (call.links.at(-1) === link && !call.isPausing) this.#due.add(call);
+    }
+    this.planFlush();
+  }
+
+  failAll(error: AssentError): void {
+    for (const call of [...this.#active, ...this.#queued]) call.fail(error);
+  }
+
+  /** Fails all calls from now on. Returns the name of the session, which is still open. */
+  end(error: AssentError): string | undefined {
+    this.#endedBy = error;
+    this.failAll(error);
+    return this.#session?.name;
+  }
+
+  onAnswer(call: Call, link: Link, answer: Answer | undefined): void {
+    if (answer?.ok && answer.revision > Number.MAX_SAFE_INTEGER) {
+      const message = "the cluster's revision is 2^53 or more, which a number cannot hold exactly";
+      call.fail({ code: "revision_too_large", message }, call.isWrite);
+    } else if (answer?.ok || (call.waitMs && answer?.error === "overloaded")) {
+      call.succeed(answer); // a watch that may not wait polls instead
+    } else if (!answer || answer.retry || answer.error === "outcome_unknown") {
+      call.hasLostAttempt ||= !answer?.retry;
+      call.lastRefusal = answer?.message;
+      if (answer?.error !== "overloaded") this.nodes.shun(link);
+      this.#retry(call);
+    } else {
+      if (answer.error === "wrong_cluster") link.ping(); // a link to a proxy can outlive a cluster
+      this.#onFinalError(call, answer);
+    }
+  }
+
+  onTimeout(call: Call): void {
+    call.fail(this.nodes.timeout(call.lastRefusal));
+  }
+
+  onDone(call: Call): void {
+    if (this.#active.delete(call)) this.#activeBytes -= call.bytes;
+    else this.#queued.delete(call);
+    this.#due.delete(call);
+    this.planFlush();
+  }
+
+  #onFinalError(call: Call, { error, message }: Answer): void {
+    const endsSession = call.needsSession && (error === "session_expired" || error === "sequence_forgotten");
+    if (endsSession && call.session === this.#session) this.#session = undefined;
+    if (error === "condition_failed" || error === "lease_not_found") {
+      call.fail({ code: error, message }, false); // the session gives every attempt this answer
+    } else if (call.isInDoubt || error === "sequence_forgotten") {
+      call.fail({ code: "outcome_unknown", message }, call.isWrite);
+    } else if (endsSession) {
+      call.session?.release(call.sequence);
+      call.session = undefined;
+      this.#retry(call);
+    } else {
+      call.fail({ code: error as ErrorCode, message });
+    }
+  }
+
+  #retry(call: Call): void {
+    call.retryLater(() => {
+      this.#due.add(call);
+      this.planFlush();
+    });
+  }
+
+  #activate(call: Call): void {
+    this.#queued.delete(call);
+    this.#active.add(call);
+    this.#due.add(call);
+    this.#activeBytes += call.bytes;
+  }
+
+  #flush(): void {
+    this.#isFlushPlanned = false;
+    while (this.#queued.size && this.#active.size < MAX_ACTIVE && this.#activeBytes < MAX_ACTIVE_BYTES) {
+      this.#activate(this.#queue.next().value as Call);
+    }
+    const link = this.nodes.best?.link(this.number);
+    for (const call of this.#due) {
+      if (!link?.hasRoom) return;
+      if (call.needsSession && !call.session && !this.#enrol(call)) continue;
+      this.#due.delete(call);
+      if (!call.links.includes(link)) link.send(call, call.text + (call.session?.fields(call.sequence) ?? ""));
+      call.links = [...call.links.filter((each) => each !== link), link];
+    }
+  }
+
+  /** Gives a write its sequence, or returns false if it has to wait. */
+  #enrol(call: Call): boolean {
+    if (!this.#session && !this.#isOpeningSession) void this.#openSession();
+    if (!this.#session?.hasRoom) return false;
+    call.session = this.#session;
+    call.sequence = this.#session.take();
+    return true;
+  }
+
+  /** The writes have the deadlines. A session that comes too late for them serves the next ones. */
+  async #openSession(): Promise<void> {
+    this.#isOpeningSession = true;
+    try {
+      this.#session = new Session((await this.ask({ op: "open_session" }, { timeoutMs: Infinity }, true)).session);
+    } catch (error) {
+      for (const call of this.#due) if (call.needsSession && !call.session) call.fail(error as AssentError);
+    }
+    this.#isOpeningSession = false;
+    this.planFlush();
+  }
+}

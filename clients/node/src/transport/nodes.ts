@@ -1,0 +1,118 @@
+// Learns the members of the cluster, and chooses the node that gets the requests.
+
+import { AssentError } from "../errors.js";
+import type { Answer } from "../wire.js";
+import { Dialer } from "./dialer.js";
+import type { Link } from "./link.js";
+import { Node } from "./node.js";
+import { addressOf, type Keys } from "./settings.js";
+
+export class Nodes {
+  best: Node | undefined;
+  /** Empty until a node has answered. */
+  cluster = "";
+  readonly #byEndpoint = new Map<string, Node>();
+  readonly #wereOurs = new WeakSet<Node>();
+  #ticks = 0;
+  #wantsStatuses = false;
+
+  constructor(
+    private readonly given: string[],
+    private readonly keys: Keys | undefined,
+    private readonly onChange: () => void,
+  ) {
+    for (const endpoint of given) this.#add(endpoint);
+  }
+
+  get all(): Node[] {
+    return [...this.#byEndpoint.values()];
+  }
+
+  /** Set if waiting is in vain. Once the client has worked, a node that is only down gives hope. */
+  get refusal(): AssentError | undefined {
+    const trusted = this.all.filter((node) => node.isTrusted);
+    const isInVain = !this.best && trusted.every((node) => node.refusal || (!this.cluster && node.failures > 7));
+    return isInVain ? trusted.find((node) => node.refusal)?.refusal : undefined;
+  }
+
+  /** Returns the error for a call whose time is up. */
+  timeout(lastRefusal: string | undefined): AssentError {
+    if (this.best) return new AssentError("timeout", `the time is up${lastRefusal ? `: ${lastRefusal}` : ""}`);
+    const tried = [...this.#byEndpoint].map(([name, { problem }]) => (problem ? `${name} (${problem.message})` : name));
+    const advice = "Start a cluster with `assent up`, or name yours in ASSENT_ENDPOINTS or the option endpoints";
+    return new AssentError("timeout", `no node serves at ${tried.join(", ")}. ${advice}`);
+  }
+
+  /** Turns away from the node of a link that could not serve a request. */
+  shun(link: Link): void {
+    this.all.find((node) => [...node.links.values()].includes(link))?.shun();
+    this.askAround();
+    this.#choose();
+  }
+
+  /** Asks all nodes for their status soon. */
+  askAround(): void {
+    this.#wantsStatuses = true;
+  }
+
+  tick(): void {
+    const isInDemand = ++this.#ticks % 3 === 0 && (this.#wantsStatuses || !this.best?.isHealthy);
+    if (isInDemand) this.#wantsStatuses = false;
+    for (const node of this.all) node.tick(isInDemand);
+    this.#choose();
+  }
+
+  close(): void {
+    const { all } = this;
+    this.#byEndpoint.clear();
+    this.best = undefined;
+    for (const node of all) node.close();
+  }
+
+  #add(endpoint: string): void {
+    if (this.#byEndpoint.has(endpoint) || !addressOf(endpoint)) return;
+    const onChange = (node: Node) => {
+      if (this.#byEndpoint.get(endpoint) !== node) return;
+      if (node.status) this.#learn(node, node.status);
+      this.#choose();
+      this.onChange();
+    };
+    this.#byEndpoint.set(endpoint, new Node(new Dialer(endpoint, this.keys), this.given.includes(endpoint), onChange));
+  }
+
+  #learn(node: Node, status: Answer): void {
+    if (status.cluster !== this.cluster) {
+      // An election must not send the client to a second cluster. But an old node may outlive a restore.
+      const isReplaced = !this.best || (status.leader && !this.best.isHealthy && this.#wereOurs.has(node));
+      if (!node.isTrusted || !(isReplaced || this.best === node)) return;
+      this.cluster = status.cluster;
+    }
+    node.isTrusted = true;
+    this.#wereOurs.add(node);
+    const advertised = status.members.map((member) => member.endpoint ?? "");
+    const leads = status.leader === status.node;
+    if (leads || !this.best || this.best === node) for (const endpoint of advertised) this.#add(endpoint);
+    if (!leads) return;
+    for (const [endpoint, each] of this.#byEndpoint) {
+      if (each.isHealthy || advertised.includes(endpoint) || this.given.includes(endpoint)) continue;
+      this.#byEndpoint.delete(endpoint);
+      each.close();
+    }
+  }
+
+  #choose(): void {
+    const usable = this.all.filter((node) => node.status?.cluster === this.cluster);
+    const term = Math.max(...usable.map(({ status }) => (status?.leader ? status.term : 0)));
+    const leader = usable.find(({ status }) => status?.leader && status.term === term)?.status?.leader;
+    const before = this.best;
+    [this.best] = usable.sort(
+      (a, b) =>
+        Number(a.isSilent) - Number(b.isSilent) ||
+        Number(b.isHealthy) - Number(a.isHealthy) ||
+        a.shunnedMs - b.shunnedMs ||
+        Number(b.status?.node === leader) - Number(a.status?.node === leader) ||
+        Number(b === before) - Number(a === before),
+    );
+    if (before && this.best !== before) this.askAround();
+  }
+}

@@ -1,0 +1,100 @@
+// All connections of a client. Each kind of work has a lane, so that a burst delays no renewal, lock or watch.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { aborted, closed } from "../errors.js";
+import { onAbort } from "../signals.js";
+import type { ConnectOptions } from "../types.js";
+import { Lane } from "./lane.js";
+import { TICK_MS } from "./link.js";
+import { CONTROL } from "./node.js";
+import { Nodes } from "./nodes.js";
+import { readSettings } from "./settings.js";
+
+const CLOSE_MS = 3000;
+
+export class Transport {
+  readonly timeoutMs: number;
+  /** For renewals and other small requests without a session. */
+  readonly control: Lane;
+  readonly calls: Lane;
+  readonly locks: Lane;
+  readonly nodes: Nodes;
+  readonly #lanes: Lane[] = [];
+  readonly #waitLanes: Lane[] = [];
+  readonly #closing = new AbortController();
+  readonly closing: AbortSignal = this.#closing.signal;
+  readonly #chores = new Set<Promise<unknown>>();
+  readonly #ticker: NodeJS.Timeout;
+
+  constructor(options: ConnectOptions) {
+    const { endpoints, keys } = readSettings(options);
+    this.timeoutMs = options.timeoutMs ?? 30_000;
+    this.nodes = new Nodes(endpoints, keys, () => {
+      for (const lane of this.#lanes) lane.planFlush();
+    });
+    this.control = this.#addLane();
+    this.calls = this.#addLane();
+    this.locks = this.#addLane();
+    this.#ticker = setInterval(() => this.#tick(), TICK_MS);
+  }
+
+  /** Returns a lane in which a request can wait for changes, and holds up no other. */
+  waitLane(): Lane {
+    this.throwIfEnded();
+    let lane = this.#waitLanes.find((each) => each.hasRoom);
+    if (!lane) {
+      lane = this.#addLane();
+      this.#waitLanes.push(lane);
+    }
+    return lane;
+  }
+
+  throwIfEnded(signal?: AbortSignal): void {
+    if (this.closing.aborted) throw closed();
+    if (signal?.aborted) throw aborted(signal.reason);
+  }
+
+  async pause(ms: number, signal?: AbortSignal): Promise<void> {
+    const undo: (() => void)[] = [];
+    await new Promise<void>((resolve) => {
+      const timer = setTimeout(resolve, ms);
+      undo.push(() => clearTimeout(timer), onAbort(signal, resolve), onAbort(this.closing, resolve));
+    });
+    for (const each of undo) each();
+    this.throwIfEnded(signal);
+  }
+
+  /** Makes `close` wait a moment for a chore. Its failure is harmless, because leases and sessions expire. */
+  finishBeforeClose(chore: Promise<unknown>): void {
+    const forget = () => this.#chores.delete(chore);
+    this.#chores.add(chore);
+    chore.then(forget, forget);
+  }
+
+  async close(): Promise<void> {
+    for (const lane of this.#lanes) {
+      const session = lane !== this.control && lane.end(closed());
+      if (session) this.finishBeforeClose(this.control.ask({ op: "close_session", session }, {}));
+    }
+    this.#closing.abort(closed());
+    for (let waitedMs = 0; this.#chores.size && waitedMs < CLOSE_MS; waitedMs += 10) await sleep(10);
+    this.control.end(closed());
+    clearInterval(this.#ticker);
+    this.nodes.close();
+  }
+
+  #addLane(): Lane {
+    const lane = new Lane(CONTROL + this.#lanes.length, this.nodes, this.timeoutMs);
+    this.#lanes.push(lane);
+    return lane;
+  }
+
+  #tick(): void {
+    this.nodes.tick();
+    const { refusal } = this.nodes;
+    for (const lane of this.#lanes) {
+      if (refusal) lane.failAll(refusal);
+      else lane.tick();
+    }
+  }
+}

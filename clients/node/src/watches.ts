@@ -1,0 +1,81 @@
+// The endless iterators: watch, follow and watchCluster.
+
+import { hasCode } from "./errors.js";
+import { nextChanges, type Position, pages } from "./pages.js";
+import type { Transport } from "./transport/transport.js";
+import type { ClusterView, FollowEvent, KeyRecord, Value, WatchEvent, WatchOptions } from "./types.js";
+import { decodeRecord, type Text } from "./wire.js";
+
+const CLUSTER_POLL_MS = 500;
+const RESTART_PAUSE_MS = 200;
+
+/** Ends a loop without an error when the client is closed, and gives it nothing after an abort. */
+export async function* untilClosed<T>(
+  transport: Transport,
+  items: AsyncIterable<T>,
+  signal?: AbortSignal,
+): AsyncGenerator<T, void> {
+  try {
+    for await (const item of items) {
+      transport.throwIfEnded(signal);
+      yield item;
+    }
+  } catch (error) {
+    if (!transport.closing.aborted) throw error;
+  }
+}
+
+export async function* watch<Bytes extends boolean>(
+  transport: Transport,
+  prefix: Text,
+  start: Position | Promise<Position>,
+  { signal, bytes }: WatchOptions<Bytes>,
+): AsyncGenerator<WatchEvent<Value<Bytes>>> {
+  let { cluster, revision } = await start;
+  while (true) {
+    const page = await nextChanges(transport, { prefix }, { cluster, revision }, { signal, timeoutMs: Infinity });
+    for (const event of page.events) yield { type: event.type, ...decodeRecord(event, bytes) };
+    revision = page.revision;
+  }
+}
+
+export async function* follow<Bytes extends boolean>(
+  transport: Transport,
+  prefix: Text,
+  options: WatchOptions<Bytes>,
+): AsyncGenerator<FollowEvent<Value<Bytes>>> {
+  const { signal, bytes } = options;
+  while (true) {
+    try {
+      const records: KeyRecord<Value<Bytes>>[] = [];
+      let position = { cluster: "", revision: 0 };
+      for await (const page of pages(transport.calls, { op: "list", prefix }, { signal, timeoutMs: Infinity })) {
+        records.push(...page.items.map((item) => decodeRecord(item, bytes)));
+        position = { cluster: page.cluster, revision: page.revision };
+      }
+      yield { type: "snapshot", records: records.splice(0), revision: position.revision };
+      yield* watch(transport, prefix, position, options);
+    } catch (error) {
+      if (!hasCode(error, "compacted", "wrong_cluster", "future_revision")) throw error;
+      await transport.pause(RESTART_PAUSE_MS, signal);
+    }
+  }
+}
+
+export async function* watchCluster(transport: Transport, signal?: AbortSignal): AsyncGenerator<ClusterView> {
+  let last: ClusterView | undefined;
+  while (true) {
+    const { cluster, leader, term, members } = await transport.control.ask(
+      { op: "status" },
+      { signal, timeoutMs: Infinity },
+    );
+    const view = { cluster, leader, term, members };
+    const isBehind = cluster === last?.cluster && term < last.term;
+    if (!isBehind && JSON.stringify(view) !== JSON.stringify(last)) {
+      last = structuredClone(view);
+      yield view;
+    }
+    if (isBehind || !leader) transport.nodes.askAround();
+    await transport.pause(CLUSTER_POLL_MS, signal);
+  }
+}

@@ -1,0 +1,115 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { connect } from "assentd";
+import { clientOf, next, range, refusal, scriptedNode, until } from "./helpers.mjs";
+
+test("a wrong argument is a TypeError, and nothing is sent", async (t) => {
+  const node = await scriptedNode(t);
+  const client = await clientOf(t, node);
+  const wrongOptions = [
+    null,
+    { ttl: 5 },
+    { ttlSeconds: 0.5 },
+    { ttlSeconds: 5, lease: "1" },
+    { lease: 1 },
+    { when: null },
+    { when: { key: "/k" } },
+    { when: { key: "/k", modRevision: undefined } },
+    { when: { key: "/k", value: "", compare: "<" } },
+    { message: "é".repeat(200) },
+    { timeoutMs: NaN },
+    { signal: {} },
+  ];
+  for (const call of [
+    ...wrongOptions.map((options) => () => client.put("/k", "", options)),
+    () => client.put("/k", 1, { ttlSeconds: 5 }),
+    () => client.put("/k", "\ud800"),
+    () => client.delete(""),
+    () => client.deletePrefix(""),
+    () => client.txn({ if: [], then: [] }),
+    () => client.txn({ then: [{ op: "get", key: "/k" }] }),
+    () => client.children("app"),
+    () => client.watch("/", { afterRevision: 2 ** 53 }),
+    () => client.lock("/lock"),
+    () => connect({ endpoints: "http://127.0.0.1", keys: "" }),
+  ])
+    await assert.rejects(async () => call(), TypeError, `${call}`);
+  assert.deepEqual(node.got("open_session"), []);
+});
+
+test("a node of 1.0 gets advice", async (t) => {
+  const node = await scriptedNode(t, { status: () => refusal("bad_request") });
+  await assert.rejects(clientOf(t, node), { code: "node_too_old", message: /Upgrade/ });
+});
+
+for (const [errors, code, mayHaveApplied, sessions] of [
+  [["no_leader", "session_expired", "space_exceeded"], "space_exceeded", false, 2],
+  [["outcome_unknown", "no_leader", "session_expired"], "outcome_unknown", true, 1],
+  [["outcome_unknown", "permission_denied"], "outcome_unknown", true, 1],
+  [["outcome_unknown", "condition_failed"], "condition_failed", false, 1],
+  [["sequence_forgotten"], "outcome_unknown", true, 1],
+]) {
+  test(`a write that gets ${errors.join(", ")} fails with ${code}`, async (t) => {
+    const answers = errors.map((error) => refusal(error, error === "no_leader"));
+    const node = await scriptedNode(t, { put: () => answers.shift() });
+    await assert.rejects((await clientOf(t, node)).put("/k", ""), { code, mayHaveApplied });
+    assert.equal(new Set(node.got("put").map((put) => `${put.session} ${put.sequence}`)).size, sessions);
+  });
+}
+
+test("only the aborted writes that were sent may have been applied, and the next shuts them out", async (t) => {
+  const node = await scriptedNode(t, { put: () => null });
+  const client = await clientOf(t, node);
+  const stop = new AbortController();
+  const puts = range(2000).map(() => client.put("/k", "", { signal: stop.signal }).catch((error) => error));
+  await until(() => node.got("put").length);
+  stop.abort();
+  await client.delete("/k");
+  assert.equal((await Promise.all(puts)).filter((error) => error.mayHaveApplied).length, node.got("put").length);
+  assert.equal(node.got("delete")[0].oldest_open, node.got("put").length + 1);
+  await assert.rejects(client.put("/k", "", { timeoutMs: 200 }), { code: "timeout", mayHaveApplied: true });
+});
+
+test("a dropped answer is asked for again, and later writes keep within the session's span", async (t) => {
+  let count = 0;
+  const node = await scriptedNode(t, { put: () => (count++ ? {} : null) });
+  const client = await clientOf(t, node);
+  await Promise.all(range(5000).map(() => client.put("/k", "")));
+  assert(node.got("put").every((put) => put.sequence < put.oldest_open + 4096));
+});
+
+test("an advertised endpoint that leads to another cluster is not used", async (t) => {
+  const [ours, other] = [await scriptedNode(t), await scriptedNode(t)];
+  Object.assign(ours.status, { leader: null, members: [{ name: "n2", endpoint: other.endpoints[0] }] });
+  other.status.cluster = "two";
+  const client = await clientOf(t, ours);
+  await until(() => other.got("status").length > 1);
+  await client.put("/k", "");
+  assert.deepEqual(other.got("put"), []);
+});
+
+test("a watch that may not wait polls", async (t) => {
+  const pages = [{ events: [] }, { events: [{ type: "put", key: "/k", value: "1" }] }];
+  const node = await scriptedNode(t, { changes: ({ wait }) => (wait ? refusal("overloaded", true) : pages.shift()) });
+  assert.equal((await next((await clientOf(t, node)).watch("/"))).value, "1");
+});
+
+test("a failed put with a TTL leaves no lease", async (t) => {
+  const node = await scriptedNode(t, { grant_lease: () => ({ lease: 7 }), put: () => refusal("space_exceeded") });
+  await assert.rejects((await clientOf(t, node)).put("/k", "", { ttlSeconds: 60 }), { code: "space_exceeded" });
+  await until(() => node.got("revoke_lease")[0]?.lease === 7);
+});
+
+test("a lease without answers is lost", async (t) => {
+  let answer = {};
+  const node = await scriptedNode(t, { grant_lease: () => ({ lease: 7, ttl: 2 }), keep_alive: () => answer });
+  const { signal } = await (await clientOf(t, node)).lease();
+  answer = null;
+  await new Promise((resolve) => signal.addEventListener("abort", resolve));
+  assert.equal(signal.reason.code, "lease_lost");
+});
+
+test("a revision beyond 2^53 is not rounded", async (t) => {
+  const client = await clientOf(t, await scriptedNode(t, { put: () => ({ revision: 2 ** 53 }) }));
+  await assert.rejects(client.put("/k", ""), { code: "revision_too_large", mayHaveApplied: true });
+});

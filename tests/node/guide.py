@@ -1,0 +1,61 @@
+"""Runs the examples of docs/node.md with the packed file, from JavaScript and from strict TypeScript.
+
+The comment behind a `console.log` is what it must print.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import select
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.docs.markdown import ROOT, blocks
+from tests.node import package
+from tests.node.cluster import Cluster
+from tests.release.packages import NODE, plain_variables, run
+
+WAIT_SECONDS = 90
+
+
+def install(packed, folder, root=ROOT):
+    locked = json.loads((root / NODE / "package-lock.json").read_text())["packages"]
+    tools = [f"{name}@{locked[f'node_modules/{name}']['version']}" for name in ("typescript", "@types/node")]
+    package.install(folder, packed, *tools)
+    for block in blocks(root / "docs" / "node.md"):
+        if block.info == "js":
+            (folder / f"plain-{block.line}.mjs").write_text(block.text)
+            (folder / f"typed-{block.line}.mts").write_text(block.text)
+        elif block.info == "python":
+            (folder / "discover.py").write_text(block.text)
+    options = "--strict", "--module", "nodenext", "--target", "es2022", "--lib", "es2022", "--types", "node"
+    run(folder / "node_modules/.bin/tsc", *options, *folder.glob("*.mts"), cwd=folder)
+
+
+def run_examples(folder, *, has_keys):
+    examples = sorted(folder.glob("*.mjs"))
+    assert len(examples) == 2 * len(list(folder.glob("*.mts"))) > 0
+    with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), keys=has_keys) as cluster:
+        where = {"ASSENT_KEYS": cluster.keys} if has_keys else {"ASSENT_ENDPOINTS": cluster.endpoints[0]}
+        for example in examples:
+            cluster.renew()
+            _run_example(example, plain_variables() | where)
+
+
+def _run_example(example, variables):
+    code, pipe = example.read_text(), subprocess.PIPE
+    with subprocess.Popen(["node", example], env=variables, stdout=pipe, stderr=pipe, text=True) as program:
+        try:
+            if "SIGTERM" in code:  # the service runs until it is stopped
+                select.select([program.stdout], [], [], WAIT_SECONDS)
+                discover = sys.executable, example.parent / "discover.py"
+                subprocess.run(discover, env=variables, check=True, timeout=WAIT_SECONDS)
+                program.terminate()
+            output, errors = program.communicate(timeout=WAIT_SECONDS)
+        finally:
+            program.kill()
+    expected = 0, "", re.findall(r"console\.log.*; // (.*)", code)
+    assert (program.returncode, errors, output.splitlines()) == expected, f"{example.name}:\n{output}{errors}"
