@@ -37,9 +37,9 @@ class Cluster(ClusterForTests):
     def wipe(self, backup=None):
         self.end()
         for settings in self._settings.values():
-            settings.pop("restore_from", None)
             if backup:
                 settings["restore_from"] = str(self.directory / backup)
+                settings["seeds"] = settings.pop("cluster").removeprefix("n1=tcp://")
         self._start_anew()
 
     def _choose_ports(self):

@@ -55,6 +55,9 @@ def _run_example(example, variables):
                 subprocess.run(discover, env=variables, check=True, timeout=WAIT_SECONDS)
                 program.terminate()
             output, errors = program.communicate(timeout=WAIT_SECONDS)
+        except subprocess.TimeoutExpired as error:
+            error.add_note(f"It has printed {error.stdout!r} and {error.stderr!r}.")
+            raise
         finally:
             program.kill()
     expected = 0, "", re.findall(r"console\.log.*; // (.*)", code)

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { test } from "node:test";
+import { promisify } from "node:util";
 import { connect } from "assentd";
 import { clientOf, next, range, refusal, scriptedNode, until } from "./helpers.mjs";
 
@@ -112,4 +114,18 @@ test("a lease without answers is lost", async (t) => {
 test("a revision beyond 2^53 is not rounded", async (t) => {
   const client = await clientOf(t, await scriptedNode(t, { put: () => ({ revision: 2 ** 53 }) }));
   await assert.rejects(client.put("/k", ""), { code: "revision_too_large", mayHaveApplied: true });
+});
+
+test("a process exits after close, whenever garbage is collected", async (t) => {
+  const { endpoints } = await scriptedNode(t);
+  const program = `
+    import { connect } from "assentd";
+    import { context } from "zeromq";
+    context.maxSockets = 1; // the program's own context, which the package must not need
+    const client = await connect({ endpoints: "${endpoints}", keys: "" });
+    await client.put("/k", "");
+    await client.close();
+    gc();`;
+  const options = { cwd: new URL(".", import.meta.url), timeout: 90_000 };
+  await promisify(execFile)(process.execPath, ["--expose-gc", "--input-type=module", "--eval", program], options);
 });

@@ -60,7 +60,7 @@ export class Dialer {
   }
 
   async #connect(address: Address, keyTurn: number, signal: AbortSignal, onOpen: (socket: Dealer) => void) {
-    const socket = new Dealer(SOCKET_OPTIONS);
+    const socket = new Dealer({ ...SOCKET_OPTIONS }); // a copy, because zeromq deletes `context` from it
     const stopListening = onAbort(signal, () => socket.close());
     let end: "unreached" | "hung_up" | "opened" = "unreached";
     try {
