@@ -13,17 +13,18 @@ from tests.node import guide, package
 from tests.project.tree import ROOT
 from tests.release.packages import NODE, plain_variables
 
+needs_npm = pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed")
+
 
 @pytest.fixture(scope="session")
 def built(tmp_path_factory):
-    if not shutil.which("npm"):
-        pytest.skip("npm is not installed")
     folder = tmp_path_factory.mktemp("node")
     yield package.build(folder / "package")
     shutil.rmtree(folder)
 
 
 @pytest.mark.full
+@needs_npm
 @pytest.mark.parametrize("name", sorted(path.name for path in (ROOT / NODE / "test").glob("*.test.mjs")))
 def test_its_own_tests_pass_and_their_process_exits(built, name):
     variables = plain_variables() | {"TEST_PYTHON": sys.executable, "TEST_ROOT": str(ROOT)}
@@ -33,6 +34,7 @@ def test_its_own_tests_pass_and_their_process_exits(built, name):
 
 
 @pytest.mark.full
+@needs_npm
 def test_the_packed_file_runs_the_guide_with_and_without_keys(built):
     guide.install(package.pack(built, built.parent / "packed"), folder := built.parent / "app")
     for has_keys in (False, True):
