@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import atexit
+import importlib.util
 import json
 import shutil
 import subprocess
 import sys
 import threading
-import types
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -34,8 +34,8 @@ def error(name):
 def plain(monkeypatch):
     """A fresh copy of the module, which notes in `exits` when it would end the process."""
     monkeypatch.delenv("ASSENT_KEYS", raising=False)
-    module = types.ModuleType("plain_zeromq")
-    exec(compile(EXAMPLE.read_text(), EXAMPLE, "exec"), vars(module))
+    spec = importlib.util.spec_from_file_location("plain_zeromq", EXAMPLE)
+    spec.loader.exec_module(module := importlib.util.module_from_spec(spec))
     atexit.unregister(module.close_session)
     module.NODES, module.exits = [], []
     module.exit_at_once = module.exits.append
