@@ -289,10 +289,8 @@ def test_a_key_file_that_is_one_step_of_a_rotation_behind_still_connects(tmp_pat
         assert plain.request("get", key="/a")["version"] == 3
 
 
-def test_ask_repeats_nothing(script):
-    call = script.start(script.plain.ask, script.plain.NODES[0], {"op": "status"}, WAIT_SECONDS)
-    script.answer("status", error("no_leader"))
+def test_ask_repeats_nothing(node):
+    call = node.start(node.plain.ask, node.plain.NODES[0], {"op": "status"}, WAIT_SECONDS)
+    node.answer("status", error("no_leader"))
     assert call.result(WAIT_SECONDS) == error("no_leader")
-    assert script.plain.ask(f"tcp://127.0.0.1:{free_ports(1)[0]}", {"op": "status"}, 0) == {
-        "error": "not_sent"
-    }
+    assert node.plain.ask(f"tcp://127.0.0.1:{free_ports(1)[0]}", {"op": "status"}, 0) == {"error": "not_sent"}
