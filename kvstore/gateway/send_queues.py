@@ -14,7 +14,6 @@ from typing import Final
 from kvstore.gateway.callers import Caller
 from kvstore.gateway.overview import Sources
 
-MAX_WAITING_BYTES: Final = 32 << 20  # of one connection
 ALWAYS_BYTES: Final = 64 << 10  # may wait whatever the memory, and without a question to the kernel
 REFUSAL_BYTES: Final = 256  # refusing a reply up to this size would save nothing
 # This part of the free memory is not shared out. It is below the floor for large replies, which can therefore
@@ -24,14 +23,7 @@ LAST_BYTES: Final = 16 << 20  # above the floor, so that the clients that read k
 _SHARES: Final = 4
 
 
-def may_queue(
-    sources: Sources,
-    caller: Caller,
-    size_bytes: int,
-    *,
-    held_bytes: int = 0,
-    most_bytes: float = MAX_WAITING_BYTES,
-) -> bool:
+def may_queue(sources: Sources, caller: Caller, size_bytes: int, *, held_bytes: int = 0) -> bool:
     """`held_bytes` are those of replies for this connection that wait elsewhere."""
     outflow = caller.outflow
     if outflow.waiting_bytes > ALWAYS_BYTES:
@@ -39,8 +31,7 @@ def may_queue(
     own_bytes = outflow.waiting_bytes + held_bytes
     if own_bytes <= ALWAYS_BYTES or size_bytes <= REFUSAL_BYTES:
         return True
-    floor_bytes = FLOOR_BYTES + _SHARES * own_bytes
-    return outflow.waiting_bytes < most_bytes and sources.has_memory_for(size_bytes, floor_bytes)
+    return sources.has_memory_for(size_bytes, FLOOR_BYTES + _SHARES * own_bytes)
 
 
 def note_queued(sources: Sources, caller: Caller, size_bytes: int) -> None:
@@ -50,4 +41,4 @@ def note_queued(sources: Sources, caller: Caller, size_bytes: int) -> None:
     if outflow.waiting_bytes > ALWAYS_BYTES:
         sources.update_outflow(caller.connection, outflow)
         if outflow.waiting_bytes - size_bytes > ALWAYS_BYTES and not sources.has_memory_for(0, LAST_BYTES):
-            sources.cut_if_stuck(caller.connection)
+            sources.cut_if_stuck(caller.connection, outflow)

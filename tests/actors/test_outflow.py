@@ -9,7 +9,7 @@ import zmq
 
 from actors import ManualClock, TransportLimits, ZeroMqTransport
 from actors.drop_counters import Counters
-from actors.outflow import Outflow
+from actors.outflow import STUCK_SECONDS, Outflow
 from kvstore.node.node import LIMITS
 from tests.harness.waiting import wait_for
 
@@ -60,20 +60,24 @@ def test_bytes_wait_until_the_client_has_read_them(ends):
     for _ in range(300):
         client.recv()
     wait_for(lambda: transport.update_outflow("client", name, outflow) or not outflow.waiting_bytes)
-    transport.cut_if_stuck("client", name)
+    transport.cut_if_stuck("client", name, outflow)
     assert transport.send_frame("client", name, b"more") and client.recv() == b"more"
 
 
-def test_a_stuck_connection_can_be_cut(ends):
+def test_a_connection_is_cut_only_after_it_has_been_stuck_for_a_while(ends, monkeypatch):
     transport, client = ends
-    name = flood(transport, client)
+    name, outflow, clock = flood(transport, client), Outflow(), ManualClock()
+    monkeypatch.setattr("actors.outflow.monotonic", clock.now)
 
     def has_ended():
-        transport.cut_if_stuck("client", name)
+        outflow.waiting_bytes = 300 * len(FRAME)
+        transport.update_outflow("client", name, outflow)
+        transport.cut_if_stuck("client", name, outflow)
         turn(transport)
         return not transport.is_open("client", name)
 
-    wait_for(has_ended)
+    assert not any(has_ended() for _ in range(20))
+    wait_for(lambda: (clock.advance(STUCK_SECONDS), has_ended())[1])
 
 
 def test_a_turn_takes_few_transactions_and_keeps_their_order(ends):

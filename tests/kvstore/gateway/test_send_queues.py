@@ -7,7 +7,8 @@ import json
 import pytest
 
 from kvstore import protocol
-from kvstore.gateway.send_queues import FLOOR_BYTES, LAST_BYTES, MAX_WAITING_BYTES
+from kvstore.gateway.send_queues import FLOOR_BYTES, LAST_BYTES
+from kvstore.process.headroom import NODE_FLOOR_BYTES
 from kvstore.protocol import Results, channels
 from tests.harness.memory_cluster import MemoryCluster
 
@@ -27,9 +28,9 @@ class Desk:
         near = next(name for name in cluster.names if name != self.leader)
         self.connection = cluster.network.connect_client(f"ipc:///memory/{near}/client")
         sources = cluster.systems[near]._by_name["gateway"].actor._overview.sources
-        sources.has_memory_for = lambda _, floor_bytes: free_bytes >= floor_bytes
+        sources.has_memory_for = lambda _, floor_bytes: free_bytes >= (floor_bytes or NODE_FLOOR_BYTES)
         sources.update_outflow = lambda _, outflow: self.reads and outflow.update(None)
-        sources.cut_if_stuck = self.cut.add
+        sources.cut_if_stuck = lambda connection, _: self.cut.add(connection)
 
     def served(self, count):
         """Sends gets, ten at a time. Returns how many got their value."""
@@ -71,9 +72,13 @@ def test_a_client_gets_a_share_of_little_memory_and_all_answers_once_it_reads(wa
 
 
 @pytest.mark.parametrize("way", ["json", "binary"])
-def test_unread_answers_are_bounded_in_much_memory_too(way):
-    desk = Desk(way, 60_000, 1 << 40)
-    assert desk.served(600) * 60_000 == pytest.approx(MAX_WAITING_BYTES, rel=0.01) and not desk.cut
+def test_in_much_memory_a_client_on_a_slow_link_gets_all_answers(way):
+    assert Desk(way, 60_000, 1 << 30).served(600) == 600
+
+
+@pytest.mark.parametrize(("free_bytes", "served"), [(NODE_FLOOR_BYTES, 20), (NODE_FLOOR_BYTES - 1, 0)])
+def test_a_large_relayed_answer_needs_the_same_memory_as_a_direct_one(free_bytes, served):
+    assert Desk("relayed", 300_000, free_bytes).served(20) == served
 
 
 @pytest.mark.parametrize("way", WAYS)
