@@ -63,7 +63,7 @@ class Replies:
             assert isinstance(request, protocol.Request)
             results = explained(results, request, first)
         is_large = len(results) >= LARGE_REPLY_BYTES
-        if is_large or caller.outflow.waiting_bytes > ALWAYS_BYTES:
+        if caller.outflow.waiting_bytes + len(results) > ALWAYS_BYTES:
             admit = self._admit_large if is_large else self._admit_small
             if not admit(frame, first, size, len(results)):
                 return

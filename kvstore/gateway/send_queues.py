@@ -14,7 +14,7 @@ from typing import Final
 from kvstore.gateway.callers import Caller
 from kvstore.gateway.overview import Sources
 
-ALWAYS_BYTES: Final = 64 << 10  # may wait whatever the memory, and without a question to the kernel
+ALWAYS_BYTES: Final = 16 << 10  # may wait whatever the memory, and without a question to the kernel
 REFUSAL_BYTES: Final = 256  # refusing a reply up to this size would save nothing
 # This part of the free memory is not shared out. It is below the floor for large replies, which can therefore
 # not crowd out the small ones.
@@ -26,10 +26,10 @@ _SHARES: Final = 4
 def may_queue(sources: Sources, caller: Caller, size_bytes: int, *, held_bytes: int = 0) -> bool:
     """`held_bytes` are those of replies for this connection that wait elsewhere."""
     outflow = caller.outflow
-    if outflow.waiting_bytes > ALWAYS_BYTES:
+    if outflow.waiting_bytes + size_bytes > ALWAYS_BYTES:
         sources.update_outflow(caller.connection, outflow)
     own_bytes = outflow.waiting_bytes + held_bytes
-    if own_bytes <= ALWAYS_BYTES or size_bytes <= REFUSAL_BYTES:
+    if own_bytes + size_bytes <= ALWAYS_BYTES or size_bytes <= REFUSAL_BYTES:
         return True
     return sources.has_memory_for(size_bytes, FLOOR_BYTES + _SHARES * own_bytes)
 
