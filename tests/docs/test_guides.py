@@ -13,6 +13,7 @@ from contextlib import ExitStack
 import pytest
 import yaml
 
+from kvstore.testing.ports import free_ports
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment, shape
 from tests.harness.process_cluster import ProcessCluster
@@ -35,11 +36,25 @@ def code_of(page):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("name", ["coming-from", "actors"])
-def test_its_code_runs(name):
+def test_two_processes_of_actors_talk():
+    code = code_of(DOCS / "actors.md")
+    ports = iter(free_ports(2))
+    command = [sys.executable, "-c", re.sub(r":780[12]", lambda _: f":{next(ports)}", code)]
+    with subprocess.Popen([*command, "n1", "n2"], cwd=ROOT) as greeter:
+        try:
+            done = subprocess.run(
+                [*command, "n2", "n1"], cwd=ROOT, capture_output=True, text=True, timeout=COMMAND_SECONDS
+            )
+        finally:
+            greeter.kill()
+    assert (done.returncode, done.stdout) == (0, "Hello, Ada!\n"), done.stderr
+
+
+@pytest.mark.full
+def test_the_code_for_users_of_other_systems_runs():
     with FakeCluster() as cluster:
         done = subprocess.run(
-            [sys.executable, "-c", code_of(DOCS / f"{name}.md")],
+            [sys.executable, "-c", code_of(DOCS / "coming-from.md")],
             capture_output=True,
             text=True,
             env=os.environ | {"ASSENT_ENDPOINTS": ",".join(cluster.endpoints), "PYTHONPATH": str(ROOT)},
