@@ -27,6 +27,8 @@ export type ErrorCode =
   | "upgrade_needed"
   | "wrong_cluster";
 
+export const IN_DOUBT = " (the write may have been applied)";
+
 export class AssentError extends Error {
   override readonly name = "AssentError";
   readonly code: ErrorCode;
@@ -34,7 +36,7 @@ export class AssentError extends Error {
   readonly mayHaveApplied: boolean;
 
   constructor(code: ErrorCode, message: string, options: { mayHaveApplied?: boolean; cause?: unknown } = {}) {
-    super(options.mayHaveApplied ? `${message} (the write may have been applied)` : message, options);
+    super(options.mayHaveApplied ? message + IN_DOUBT : message, options);
     this.code = code;
     this.mayHaveApplied = options.mayHaveApplied ?? false;
   }

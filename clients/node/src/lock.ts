@@ -1,6 +1,6 @@
 // A lock as a queue of keys, by the rules of section 16 of docs/protocol.md.
 
-import { AssentError, aborted, hasCode } from "./errors.js";
+import { AssentError, aborted, hasCode, IN_DOUBT } from "./errors.js";
 import { RenewedLease } from "./lease.js";
 import { nextChanges, type Position, pages } from "./pages.js";
 import { checkOnRead, ignore, onAbort, sharedDeadline } from "./signals.js";
@@ -27,8 +27,9 @@ export async function withLock<T>(
       position = await contender.acquire(options.timeoutMs ?? Infinity);
       if (position && !contender.signal.aborted) return await contender.hold(position, work);
     } finally {
+      const hasFinished = position && !contender.signal.aborted;
       const left = contender.leave();
-      if (position) await left; // a caller that gives up must not wait for an outage, too
+      if (hasFinished) await left; // a caller that has failed must not wait for an outage, too
     }
     await transport.pause(RESTART_PAUSE_MS, options.signal);
   }
@@ -71,8 +72,9 @@ class Contender {
       return await this.#waitInQueue(options);
     } catch (error) {
       if (hasCode(error, "aborted", "lease_not_found", "wrong_cluster", "outcome_unknown")) return undefined;
-      const { code, message } = error as AssentError;
-      throw error instanceof AssentError ? new AssentError(code, `${this.name} was not acquired: ${message}`) : error;
+      // Whether the key was put does not concern the caller, because it ends with the lease.
+      if (!(error instanceof AssentError)) throw error;
+      throw new AssentError(error.code, `${this.name} was not acquired: ${error.message.replace(IN_DOUBT, "")}`);
     }
   }
 

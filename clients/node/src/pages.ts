@@ -39,7 +39,7 @@ export async function nextChanges(
     let page = await transport.waitLane().ask({ ...request, wait: WAIT_SECONDS }, options);
     // The node or the user has too many waits. Asking for a place again and again could hide changes for ever.
     const mustPoll = !page.ok;
-    if (mustPoll) page = await transport.waitLane().ask(request, options);
+    if (mustPoll) page = await transport.polls.ask(request, options);
     if (page.events.length) return page;
     if (mustPoll && !page.more)
       await transport.pause(Math.min(POLL_MS, Math.max(1, options.timeoutMs ?? POLL_MS)), options.signal);

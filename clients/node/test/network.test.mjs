@@ -63,20 +63,23 @@ test("a damaged key file is named, and not quoted", async () => {
   await assert.rejects(connect({ keys }), { code: "keys_unusable", message: /^[^=]*damaged.key[^=]*$/ });
 });
 
-test("a client outlasts a key rotation, and wrong keys get advice", async (t) => {
+test("a lock and a watch outlast a key rotation, and wrong keys get advice", async (t) => {
   const old = `${encrypted.directory}/old.key`;
   copyFileSync(encrypted.keys, old);
   await encrypted.run("assent", "user", "add", "web", "--write", "/app");
   const client = await clientOf(t, { keys: `${encrypted.directory}/web.key`, endpoints: encrypted.endpoints });
   await assert.rejects(client.put("/other", ""), { code: "permission_denied", mayHaveApplied: false });
-  const follower = client.follow("/app/");
+  const follower = client.follow("/app/k");
   await next(follower);
-  for (const round of [1, 2, 3]) {
-    await encrypted.run("assent", "keys", "rotate", "cluster.key", "root.key", "web.key");
-    await until(async () => (await encrypted.run("log", "n1")).split("keys_changed").length > round);
-    await client.put("/app/k", "");
-    assert.equal((await next(follower)).version, round);
-  }
+  const rotate = async ({ fence }) => {
+    for (const round of [1, 2, 3]) {
+      await encrypted.run("assent", "keys", "rotate", "cluster.key", "root.key", "web.key");
+      await until(async () => (await encrypted.run("log", "n1")).split("keys_changed").length > round);
+      await client.put("/app/k", "", { when: fence });
+      assert.equal((await next(follower)).version, round);
+    }
+  };
+  await client.lock("/app/lock", rotate, { ttlSeconds: 60 });
   await encrypted.run("assent", "user", "remove", "web");
   await Promise.all([
     assert.rejects(next(follower), { code: /keys_refused|permission_denied/ }),

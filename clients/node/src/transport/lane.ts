@@ -29,12 +29,13 @@ export class Lane implements CallOwner {
     private readonly number: number,
     private readonly nodes: Nodes,
     private readonly timeoutMs: number,
+    private readonly maxActive = MAX_ACTIVE,
   ) {}
 
   /** Whether a further call would be sent at once. */
   get hasRoom(): boolean {
     const unanswered = this.nodes.best?.links.get(this.number)?.unanswered.size ?? 0;
-    return Math.max(this.#queued.size + this.#active.size, unanswered) < MAX_ACTIVE;
+    return Math.max(this.#queued.size + this.#active.size, unanswered) < this.maxActive;
   }
 
   /** `skipsQueue` is for the next step of a call that has had its turn. */
@@ -137,7 +138,7 @@ export class Lane implements CallOwner {
 
   #flush(): void {
     this.#isFlushPlanned = false;
-    while (this.#queued.size && this.#active.size < MAX_ACTIVE && this.#activeBytes < MAX_ACTIVE_BYTES) {
+    while (this.#queued.size && this.#active.size < this.maxActive && this.#activeBytes < MAX_ACTIVE_BYTES) {
       this.#activate(this.#queue.next().value as Call);
     }
     const link = this.nodes.best?.link(this.number);

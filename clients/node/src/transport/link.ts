@@ -19,6 +19,7 @@ export interface Asker {
 }
 
 export interface LinkOwner {
+  problem: Error | undefined;
   onStatus(link: Link, before: Answer | undefined): void;
   onEnd(link: Link, error: unknown): void;
 }
@@ -120,7 +121,10 @@ export class Link {
       // However slow the network is, an answer that a much later ping has overtaken was dropped.
       if (dueMs + NODE_ANSWERS_WITHIN_MS < pingedAtMs) this.#deliver(id);
     }
-    if (!answer.ok) return;
+    if (!answer.ok) {
+      this.owner.problem = new Error(answer.message);
+      return;
+    }
     this.status = answer;
     this.owner.onStatus(this, before);
   }

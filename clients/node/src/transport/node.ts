@@ -15,7 +15,7 @@ export class Node implements LinkOwner {
   readonly links = new Map<number, Link>();
   /** Set only while the control link works. */
   status: Answer | undefined;
-  /** Why the last link ended, if that is known. */
+  /** Why the node does not serve, if that is known. */
   problem: Error | undefined;
   /** Links that have ended since the last status. */
   failures = 0;

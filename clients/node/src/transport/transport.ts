@@ -11,6 +11,7 @@ import { Nodes } from "./nodes.js";
 import { readSettings } from "./settings.js";
 
 const CLOSE_MS = 3000;
+const MAX_POLLS = 32;
 
 export class Transport {
   readonly timeoutMs: number;
@@ -18,6 +19,8 @@ export class Transport {
   readonly control: Lane;
   readonly calls: Lane;
   readonly locks: Lane;
+  /** For watches that an overloaded node has sent away. It is narrow, so that they return a few at a time. */
+  readonly polls: Lane;
   readonly nodes: Nodes;
   readonly #lanes: Lane[] = [];
   readonly #waitLanes: Lane[] = [];
@@ -35,6 +38,7 @@ export class Transport {
     this.control = this.#addLane();
     this.calls = this.#addLane();
     this.locks = this.#addLane();
+    this.polls = this.#addLane(MAX_POLLS);
     this.#ticker = setInterval(() => this.#tick(), TICK_MS);
   }
 
@@ -83,8 +87,8 @@ export class Transport {
     this.nodes.close();
   }
 
-  #addLane(): Lane {
-    const lane = new Lane(CONTROL + this.#lanes.length, this.nodes, this.timeoutMs);
+  #addLane(maxActive?: number): Lane {
+    const lane = new Lane(CONTROL + this.#lanes.length, this.nodes, this.timeoutMs, maxActive);
     this.#lanes.push(lane);
     return lane;
   }
