@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from pathlib import Path
 
 from tests.project.tree import ROOT
 from tests.release.packages import NODE, run
@@ -10,7 +11,7 @@ from tests.release.packages import NODE, run
 QUIETLY = "--loglevel", "error", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline"
 
 
-def build(folder, root=ROOT):
+def build(folder: Path, root: Path = ROOT) -> Path:
     """Compiles a copy of the package in a new folder, and returns that."""
     shutil.copytree(root / NODE, folder, ignore=shutil.ignore_patterns("node_modules", "dist", "*.tgz"))
     run("npm", "ci", *QUIETLY, cwd=folder)
@@ -18,13 +19,13 @@ def build(folder, root=ROOT):
     return folder
 
 
-def pack(built, folder):
+def pack(built: Path, folder: Path) -> Path:
     folder.mkdir(parents=True, exist_ok=True)
     run("npm", "pack", "--pack-destination", folder, cwd=built)
     [packed] = folder.glob("*.tgz")
     return packed
 
 
-def install(folder, *packages):
+def install(folder: Path, *packages: str | Path) -> None:
     folder.mkdir(exist_ok=True)
     run("npm", "install", "--prefix", folder, *QUIETLY, *packages, cwd=folder)

@@ -1,0 +1,54 @@
+// The load of node_client.py: `rates ENDPOINTS ROUNDS ETCD` or `memory ENDPOINTS CALLS`. Prints a table.
+
+import { connect } from "assentd";
+
+const [what, endpoints, count, etcdUrl] = process.argv.slice(2);
+const client = await connect({ endpoints, keys: "" });
+const value = "v".repeat(256);
+const row = (...cells) => console.log(`| ${cells.join(" | ")} |`);
+const median = (numbers) => numbers.toSorted((a, b) => a - b)[numbers.length >> 1];
+
+/** Returns the calls a second. */
+async function burst(call, callers, goesOn = (_, elapsedMs) => elapsedMs < 1000) {
+  const began = performance.now();
+  let calls = 0;
+  const loop = async (_, caller) => {
+    while (goesOn(calls, performance.now() - began)) await call(`/bench/${caller}`, calls++);
+  };
+  await Promise.all(Array.from({ length: callers }, loop));
+  return (1000 * calls) / (performance.now() - began);
+}
+
+async function rates(rounds) {
+  const { Etcd3 } = await import("etcd3");
+  const etcd = new Etcd3({ hosts: etcdUrl });
+  const sides = {
+    put: [(key) => client.put(key, value), (key) => etcd.put(key).value(value).exec()],
+    get: [(key) => client.get(key), (key) => etcd.get(key).string()],
+  };
+  console.log("| call | callers | `assentd`, a second | `etcd3` | ratio | target |\n|---|---|---|---|---|---|");
+  for (const [op, callers, target] of [["put", 64, 2], ["get", 64, 3], ["put", 1, 1], ["get", 1, 1]]) {
+    const found = [[], []];
+    for (let round = 0; round <= rounds; round++) {
+      for (const [side, call] of sides[op].entries()) found[side].push(await burst(call, callers));
+    }
+    const [ours, theirs] = found.map((each) => median(each.slice(1))); // the first round warms up
+    row(op, callers, ours.toFixed(0), theirs.toFixed(0), (ours / theirs).toFixed(2), target);
+  }
+  etcd.close();
+}
+
+async function memory(calls) {
+  const { signal } = new AbortController();
+  const call = (key, number) => (number % 10 ? client.get(key, { signal }) : client.put(key, value, { signal }));
+  console.log("\n| calls | heap, MiB | resident, MiB |\n|---|---|---|");
+  for (let tenth = 1; tenth <= 10; tenth++) {
+    await burst(call, 64, (made) => made < calls / 10);
+    globalThis.gc();
+    const { heapUsed, rss } = process.memoryUsage();
+    if ([1, 5, 10].includes(tenth)) row((tenth * calls) / 10, (heapUsed / 2 ** 20).toFixed(1), (rss / 2 ** 20).toFixed(0));
+  }
+}
+
+await { rates, memory }[what](Number(count));
+await client.close();
