@@ -58,10 +58,10 @@ campaign-outages: $(VENV)/.test
 campaign-slow: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.slow --minutes $(or $(MINUTES),30) $(if $(SEED),--seed $(SEED))
 
-## [MINUTES=15] [SEED=N] [PAGE=docs/zeromq.md] The programs for plain ZeroMQ, in Python and Node.js,
+## [MINUTES=15] [SEED=N] The example for plain ZeroMQ and the package for Node.js,
 ## while nodes and clients fail; needs namespaces and npm
 campaign-zeromq: $(VENV)/.test
-	$(BIN)/python -m tests.campaigns.zeromq --minutes $(or $(MINUTES),15) $(if $(SEED),--seed $(SEED)) $(if $(PAGE),--page $(PAGE))
+	$(BIN)/python -m tests.campaigns.zeromq --minutes $(or $(MINUTES),15) $(if $(SEED),--seed $(SEED))
 
 ## [FIRST=1] [MINUTES=15] Nodes under a hard limit of memory are restarted, rebuilt, filled and emptied
 campaign-memory: $(VENV)/.test

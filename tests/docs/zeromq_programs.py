@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
-
 from tests.docs.markdown import ROOT
 
 PAGE = ROOT / "docs" / "zeromq.md"
 EXAMPLE = ROOT / "examples" / "plain_zeromq.py"
-MODULE = ROOT / "examples" / "plain_zeromq.mjs"
-PACKAGES = ("zeromq@6.8.0", "smol-toml@1.3.1")
 
 
 def pointed_at(nodes, code):
@@ -19,8 +15,3 @@ def pointed_at(nodes, code):
             for quote in "\"'":
                 code = code.replace(f"tcp://127.0.0.1:{port + number}{quote}", endpoint + quote)
     return code
-
-
-def install_packages(directory):
-    options = "--loglevel", "error", "--no-audit", "--no-fund", "--ignore-scripts"
-    subprocess.run(["npm", "install", "--prefix", directory, *options, *PACKAGES], check=True, timeout=200)

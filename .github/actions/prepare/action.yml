@@ -12,6 +12,9 @@ runs:
     - uses: actions/setup-python@v6
       with:
         python-version: ${{ inputs.python }}
+    - uses: actions/setup-node@v6
+      with:
+        node-version: 20  # the lowest that the npm package supports
     - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none

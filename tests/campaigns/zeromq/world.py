@@ -11,16 +11,19 @@ from pathlib import Path
 
 from tests.campaigns.zeromq import judge
 from tests.campaigns.zeromq.worker import COMPACT_SECONDS, VALUE_BYTES
-from tests.docs.zeromq_programs import EXAMPLE, MODULE, install_packages, pointed_at
+from tests.docs.zeromq_programs import EXAMPLE, pointed_at
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.files import write_whole
 from tests.lab.processes import WATCH_PORT, Nodes, Supervised
 from tests.lab.run import NODES, WITNESS
 from tests.lab.switch import Settings
+from tests.node import package
 
 LANGUAGES = ("python", "js")  # each is also the name of a host
 CLIENTS = (*LANGUAGES, "cli")
 HOSTS = (*NODES, *CLIENTS, WITNESS)
+MAY_END = ("python-hold", "cli-hold")  # in Node.js, a lost lock ends no process
+LATE_SECONDS = 2
 SILENCE_SECONDS = 12  # longer than a client waits for one node, but nodes still keep the connection
 PATIENCE_SECONDS = 180  # longer than the leases of two dead contenders
 
@@ -37,9 +40,8 @@ class World:
         self._last_revision = 0
         places = [(self._nodes.endpoints[each.name], f"tcp://{each.address}:{WATCH_PORT}") for each in hosts]
         (directory / EXAMPLE.name).write_text(pointed_at(places, EXAMPLE.read_text()))
-        (directory / MODULE.name).write_text(pointed_at(places, MODULE.read_text()))
         shutil.copy(Path(__file__).with_name("worker.mjs"), directory)
-        install_packages(directory)
+        package.install(directory, package.pack(package.build(directory / "source"), directory))
         write_whole(directory / "plan.json", {"endpoints": self._nodes.endpoints, "answer": str(status)})
 
     def begin(self):
@@ -48,10 +50,11 @@ class World:
         self._start(WITNESS, "status", *python, "tests.lab.witness", "status", directory / "plan.json")
         self.heal()
         self._start(WITNESS, "record", *worker, "record")
+        endpoints = ",".join(self._nodes.endpoints.values())
         for role in ("follow", "write", "count", "hold"):
             self._start("python", role, *worker, role)
-            self._start("js", role, "node", directory / "worker.mjs", directory, role)
-        assent = [*python, "kvstore.cli", "--endpoints", ",".join(self._nodes.endpoints.values())]
+            self._start("js", role, "node", directory / "worker.mjs", directory, role, endpoints)
+        assent = [*python, "kvstore.cli", "--endpoints", endpoints]
         self._start("cli", "hold", *assent, "lock", judge.LOCK, "--", *worker, "command")
 
     def _start(self, host, role, *words):
@@ -71,7 +74,7 @@ class World:
             time.sleep(0.2)
             for each in (*self._workers.values(), *self._nodes.by_name.values()):
                 if each.exit_code() is not None:
-                    assert each.log.stem.endswith("-hold"), f"{each.log.stem} ended:\n{each.log_tail()}"
+                    assert each.log.stem in MAY_END, f"{each.log.stem} ended:\n{each.log_tail()}"
                     each.kill()
                     each.start()
 
@@ -92,6 +95,7 @@ class World:
         aimed = self.delay_puts, self.pause_node_with_puts, self.cut_holder
         faults = [partial(fault, language) for fault in aimed for language in LANGUAGES]
         faults += [partial(self.pause_holder, self._rng.choice(LANGUAGES)), partial(self.kill, *NODES)]
+        faults.append(partial(self.delay_answers, "js"))
         for fault in self.kill, self.pause, self.cut:
             faults.append(partial(fault, self._rng.choice(["leader", self._rng.choice(NODES)])))
         return self._rng.sample(faults, len(faults))
@@ -141,6 +145,15 @@ class World:
     def _keep_in_lock(self, language):
         (self._directory / f"stay-{language}").touch()
         return self._next(language, "hold", kind="stay")["token"]
+
+    def delay_answers(self, language):
+        """All answers are late. The host must still get the lock, keep it for several leases, and write."""
+        for node in NODES:
+            self._lab.switch.change(node, language, Settings(delay_seconds=LATE_SECONDS))
+        token = self._keep_in_lock(language)
+        self._pass(2 * SILENCE_SECONDS)
+        assert self._next(language, "hold", kind="stay")["token"] == token, "late answers have cost the lock"
+        self.wait_for_service()
 
     def cut_holder(self, language):
         """Lasts until the history of the host's follower is compacted, and `assent lock` has the lock."""
