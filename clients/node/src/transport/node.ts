@@ -8,6 +8,8 @@ import { Link, type LinkOwner, TICK_MS } from "./link.js";
 /** The lane whose link is always open. */
 export const CONTROL = 0;
 const IDLE_PING_MS = 10_000;
+const MIN_SILENCE_LIMIT_MS = 10_000;
+const MAX_SILENCE_LIMIT_MS = 80_000;
 const SHUN_MS = 10_000;
 
 export class Node implements LinkOwner {
@@ -22,7 +24,7 @@ export class Node implements LinkOwner {
   /** For how much longer other nodes are preferred. */
   shunnedMs = 0;
   #pauseMs = 0;
-  #silenceLimitMs = 10_000;
+  #silenceLimitMs = MIN_SILENCE_LIMIT_MS;
 
   /** An advertised endpoint is trusted once it has named our cluster: from here, it may lead to another. */
   constructor(
@@ -59,6 +61,7 @@ export class Node implements LinkOwner {
   tick(isInDemand: boolean): void {
     this.#pauseMs -= TICK_MS;
     this.shunnedMs = Math.max(0, this.shunnedMs - TICK_MS);
+    if (this.isHealthy) this.#silenceLimitMs = Math.max(MIN_SILENCE_LIMIT_MS, this.#silenceLimitMs - TICK_MS / 10);
     const control = this.link(CONTROL);
     if (isInDemand || (control && control.quietMs >= IDLE_PING_MS)) control?.ping();
     for (const link of this.links.values()) {
@@ -66,7 +69,7 @@ export class Node implements LinkOwner {
       if (!link.status) control?.ping(); // a frozen node accepts connections, too
       if (link.silentMs <= this.#silenceLimitMs) continue;
       // A new connection may reach another machine. It gets longer, in case the network is only slow.
-      if (link !== control) this.#silenceLimitMs = Math.min(2 * this.#silenceLimitMs, 80_000);
+      this.#silenceLimitMs = Math.min(2 * this.#silenceLimitMs, MAX_SILENCE_LIMIT_MS);
       link.close();
     }
   }
