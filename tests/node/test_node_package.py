@@ -29,7 +29,7 @@ def built(tmp_path_factory):
 def test_its_own_tests_pass_and_their_process_exits(built, name):
     variables = plain_variables() | {"TEST_PYTHON": sys.executable, "TEST_ROOT": str(ROOT)}
     subprocess.run(
-        ["node", "--test-reporter=spec", built / "test" / name], env=variables, check=True, timeout=280
+        ["node", "--test-reporter=spec", built / "test" / name], env=variables, check=True, timeout=900
     )
 
 

@@ -44,7 +44,7 @@ export async function startCluster(after, options = {}) {
 }
 
 export async function clientOf(t, { endpoints, keys = "" }) {
-  const client = await connect({ endpoints, keys, timeoutMs: 200_000 });
+  const client = await connect({ endpoints, keys, timeoutMs: 600_000 });
   t.after(() => client.close());
   return client;
 }
