@@ -235,7 +235,7 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
             )
             return Absence("it does not know that it is a member", remedy)
         case "member_behind":
-            return Absence(finding.cause, _advice("member_behind", node))
+            return Absence(finding.cause, _link_first(cluster, node, _advice("member_behind", node)))
         case "other_leader":
             return Absence(finding.cause, look_again)
         case "cut_off" if finding.by:
@@ -334,6 +334,21 @@ def _with_data(cluster: SeenCluster) -> list[NodeStatus]:
     return [status for status in cluster.statuses if status.role != "waiting"]
 
 
+def _link_first(cluster: SeenCluster, node: str, remedy: str) -> str:
+    """Returns the remedy for a lagging node. The leader's link comes first if the quorum is further behind
+    the leader than the node is behind the quorum."""
+    statuses = {status.node: status for status in cluster.statuses}
+    leader, own = statuses.get(cluster.newest.leader or ""), statuses.get(node)
+    if leader is None or own is None or own is leader:
+        return remedy
+    if not 0 < leader.commit_index - own.applied_index < leader.last_index - leader.commit_index:
+        return remedy
+    return (
+        f"The quorum lags, too, so first look at the network link of the leader, {leader.node}. "
+        f"If that is fast, turn to {node}. {remedy}"
+    )
+
+
 def _lag(cluster: SeenCluster) -> Iterator[CheckResult]:
     newest = max(status.commit_index for status in cluster.statuses)
     behind = {status.node: newest - status.applied_index for status in _with_data(cluster)}
@@ -345,6 +360,7 @@ def _lag(cluster: SeenCluster) -> Iterator[CheckResult]:
     }
     for name, entries in sorted(late.items()):
         remedy = "Wait while it catches up. If it does not, look at its disk, its processor and its network."
+        remedy = _link_first(cluster, name, remedy)
         yield CheckResult(WARNING, "lag", f"{name} is {entries} log entries behind", remedy)
     if not late:
         most = max(behind.values())
@@ -472,6 +488,8 @@ def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence
     result = ERROR if REMEDIES[alarm.name].level == "bad" else WARNING
     if alarm.name in ("member_silent", "no_leader", "fenced") and alarm.subject in absent:
         return result, absent[alarm.subject].remedy
+    if alarm.name == "member_behind":
+        return result, _link_first(cluster, alarm.subject, _advice(alarm.name, alarm.subject))
     if alarm.name == "no_leader" and (
         empty := [each.node for each in cluster.statuses if each.member == "waiting"]
     ):

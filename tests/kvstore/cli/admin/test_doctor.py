@@ -564,3 +564,15 @@ def test_an_only_voter_is_advised_to_let_its_seeds_vote(changes: dict[str, Any],
     found = findings(seen(1, **told | {"seed_learners": ()}), seen(2, **told), seen(3, **told))
     advice = [each.result for each in found if "assent cluster voters 3" in each.remedy]
     assert advice == ([WARNING] if is_advised else [])
+
+
+@pytest.mark.parametrize(("uncommitted", "is_link_first"), [(983, True), (5, False)])
+def test_the_leaders_link_is_named_first_only_while_the_quorum_lags_too(
+    uncommitted: int, is_link_first: bool
+) -> None:
+    leader = seen(1, last_index=20_000 + uncommitted, behind=("n2",))
+    nodes = leader, seen(2, applied_index=19_783, behind=("n2",)), seen(3, behind=("n2",))
+    for name in "members", "lag":
+        result = only(name, *nodes)
+        assert result.found.startswith("n2 ") and "its disk" in result.remedy
+        assert ("link of the leader, n1" in result.remedy.partition(".")[0]) == is_link_first
