@@ -44,9 +44,10 @@ campaign-chaos: $(VENV)/.test
 ## [SEEDS=100] [FIRST=1] [MINUTES=15] One node hangs or limps: clients must be served, and doctor must
 ## name it. In the simulator and then with real nodes; needs namespaces
 campaign-service: $(VENV)/.test
-	$(BIN)/python -m tests.simulator --shape service --seeds $(SEEDS) --first $(FIRST)
-	$(BIN)/python -m tests.simulator --shape json --seeds $(SEEDS) --first $(FIRST) --seconds 10
-	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST)
+	failed=0; \
+	$(BIN)/python -m tests.simulator --shape service --seeds $(SEEDS) --first $(FIRST) || failed=1; \
+	$(BIN)/python -m tests.simulator --shape json --seeds $(SEEDS) --first $(FIRST) --seconds 10 || failed=1; \
+	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST) && exit $$failed
 
 ## [FIRST=1] [MINUTES=15] Outages of any length and restarts behind a long log, with real nodes: no lease
 ## ends early or lives for ever, no job is lost, and no node serves its past
