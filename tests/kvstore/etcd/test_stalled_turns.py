@@ -1,0 +1,63 @@
+"""After a stall, the proxy grants a lock only if the contender still has its key."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvstore.etcd.proto.messages import CampaignRequest, LockRequest
+from kvstore.etcd.services import contender, lock
+from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
+
+CALLS = {
+    "lock": ("/v3lockpb.Lock/Lock", LockRequest(name=b"a", lease=2)),
+    "campaign": ("/v3electionpb.Election/Campaign", CampaignRequest(name=b"a", lease=2)),
+}
+
+
+@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize("is_free", [True, False], ids=["free", "contended"])
+@pytest.mark.parametrize("late", ["look", "login"])
+@pytest.mark.parametrize("is_alive", [True, False], ids=["alive", "expired"])
+def test_after_a_stall_only_a_living_lease_gets_its_turn(monkeypatch, call, is_free, late, is_alive):
+    async def scenario(proxy: CalledProxy) -> None:
+        client, now, has_turn, has_looked = proxy.proxy.client, 0.0, False, asyncio.Event()
+        who_is_ahead, confirm = contender.Contender._who_is_ahead, proxy.proxy.logins.confirm
+
+        def looked(place, before):
+            nonlocal now, has_turn
+            has_looked.set()
+            has_turn = not before
+            if has_turn and late == "look":
+                now += 12  # each time, so a proxy that waits for a fresh answer never grants
+            return who_is_ahead(place, before)
+
+        async def confirmed(caller):
+            nonlocal now, has_turn
+            if has_turn and late == "login":
+                now += 12
+            if has_turn and not is_alive:
+                has_turn = False
+                await client.revoke_lease(2)
+            await confirm(caller)
+
+        for module in lock, contender:
+            monkeypatch.setattr(module, "monotonic", lambda: now, raising=False)
+        monkeypatch.setattr(contender.Contender, "_who_is_ahead", looked)
+        monkeypatch.setattr(proxy.proxy.logins, "confirm", confirmed)
+        for lease in 1, 2:
+            await client.grant_lease(600, id=lease)
+        if not is_free:
+            await client.put("a/1", "", lease=1)
+        asking = asyncio.ensure_future((proxy.call if is_alive else proxy.refused)(*CALLS[call]))
+        await has_looked.wait()
+        await client.revoke_lease(1)
+        answer = await asking
+        assert now
+        if is_alive:
+            assert (await client.get("a/2")).version == 1
+        else:
+            assert answer == (lock.LOCK_LOST if call == "lock" else lock.NOT_LEADER)
+
+    with_proxy(scenario)
