@@ -63,7 +63,7 @@ class _TypedMoment(Moment):
 
 def _consent(command: Callable[..., None]) -> Callable[..., None]:
     dry_run = click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
-    jobs = click.option("--jobs", is_flag=True, help="Also take back the state of schedules and queues.")
+    jobs = click.option("--jobs", is_flag=True, help="Also take back schedules, queues and double barriers.")
     strict = click.option(
         "--strict", is_flag=True, help="End with code 10 if the plan warns or leaves a key out."
     )

@@ -197,6 +197,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
         Every plan leaves the state of schedules and queues alone, unless `jobs` is true: workers would do
         jobs again, or lose them. Only queued jobs that were put, or deleted by hand, are undone without it.
+        The round of a double barrier counts as such a state.
         """
         return _undo_plan(revision, force, jobs, per_key)
 

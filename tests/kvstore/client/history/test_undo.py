@@ -375,3 +375,16 @@ def test_a_user_takes_back_only_what_it_may_read_and_write_and_is_told_of_the_re
             assert (await root.history.log(limit=1)).entries[0].stamp.user == "writer"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(("value", "is_skipped"), [("size=2", True), ("2", False)])
+def test_plans_leave_the_round_of_a_barrier_alone_but_not_a_setting_of_that_name(client, value, is_skipped):
+    key = b"/app/step/round"
+    then = client.put(key, value).revision
+    undone = client.history.undo(client.delete(key).revision)
+    client.delete(key)
+    for applied in undone, client.history.revert("/app", then):
+        assert [each.code for each in applied.skipped] == (["job"] if is_skipped else [])
+        assert applied.done == ([] if is_skipped else [key])
+    client.history.revert("/app", then, jobs=True)
+    assert client.get(key).value == value.encode()
