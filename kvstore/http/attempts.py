@@ -41,7 +41,7 @@ class Attempts:
         return 0.0
 
     def give_back(self, address: str, name: str) -> None:
-        """The password was right. Earlier attempts still count: they may be somebody else's."""
+        """The password was right or unchecked. Earlier attempts still count: they may be another's."""
         for key, pace in _accounts(address, name):
             if key in self._paid_at:
                 self._paid_at[key] -= pace.seconds
