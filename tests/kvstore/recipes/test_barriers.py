@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import threading
+from contextlib import suppress
+from functools import partial
+from itertools import product
 
 import pytest
 
 from kvstore import protocol
 from kvstore.client import NotHeld
+from kvstore.errors import Unreachable
 from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
+from kvstore.recipes.double_barrier import _Member
 from tests.harness.waiting import wait_for
+from tests.kvstore.client.lock_contenders import Contender, Store
 from tests.kvstore.recipes.faces import WAIT_SECONDS
 
 SIZE = 3
@@ -143,3 +149,44 @@ def test_an_exception_ends_the_part_of_one_member(face):
         with pytest.raises(ZeroDivisionError):
             face.within(barrier, fail).result(WAIT_SECONDS)
     assert face.do(face.client().prefix, "/rounds").count == 0
+
+
+def member_of(store, size, wait_seconds=60.0):
+    return Contender(store, wait_seconds, b"/step", partial(_Member, size=size))
+
+
+def take_steps(member, count=100):
+    with suppress(RoundNotBegun):
+        for _ in range(count):
+            member.go_on()
+        return
+    member.step = None
+
+
+def test_nobody_runs_a_round_alone_whenever_its_partner_gives_up():
+    outcomes = set()
+    for first, second in product(range(10), repeat=2):
+        store = Store()
+        hasty, patient = member_of(store, 2, 0.0), member_of(store, 2)
+        take_steps(hasty, first)
+        take_steps(patient, second)
+        take_steps(hasty)
+        take_steps(patient)
+        outcomes.add((hasty.holds, patient.holds))
+    assert outcomes == {(True, True), (False, False)}
+
+
+def test_a_round_begins_with_more_members_than_a_transaction_can_compare():
+    store, size = Store(), 140
+    members = [member_of(store, size) for _ in range(size)]
+    for member in members * 2:
+        member.go_as_far_as_it_can()
+    assert all(member.holds for member in members)
+
+
+def test_a_member_that_gives_up_in_an_outage_is_told_that_no_round_has_begun():
+    hasty = member_of(Store(), 2, 0.0)
+    while not (hasty.place.token and hasty.step.call.kind == protocol.WRITE):
+        hasty.go_on()
+    with pytest.raises(RoundNotBegun):
+        hasty.steps.throw(Unreachable(()))

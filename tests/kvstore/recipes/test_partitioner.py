@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import random
 from types import SimpleNamespace
 
 import pytest
 
-from kvstore.client import AsyncClient, Compare, NotHeld, Operation
+from kvstore.client import AsyncClient, Compare, NotHeld, Operation, Unreachable
 from kvstore.client.ops.txn import Tree
 from kvstore.client.steps import Change
 from kvstore.protocol import leases
@@ -204,3 +205,38 @@ def test_wrong_counts(face):
     for count in (0, 1001, 1.5, True):
         with pytest.raises(ValueError, match="count"):
             Partitioner(face.client(), "/shards", count)
+
+
+@pytest.mark.parametrize("is_taken", [True, False], ids=["taken meanwhile", "still free"])
+def test_two_threads_of_a_share_give_up_only_their_own_surplus(is_taken):
+    store = Store()
+    first = Member(store, 300.0)
+    settle([first])
+    thread, newcomer = copy.copy(first), Member(store, 300.0)
+    for _ in range(3):  # it wakes, and reads the members and the partitions
+        thread.go_on()
+    first.steps = None
+    settle([first, newcomer] if is_taken else [first])
+    read = Tree((), (Operation.prefix(b"/shards/partitions/"),))
+    before = store.commit(read).results[0].items
+    settle([thread])
+    assert store.commit(read).results[0].items == before
+    assert len(before) == (COUNT if is_taken else COUNT // 2)
+
+
+@pytest.mark.parametrize("answers", range(3), ids=["members", "partitions", "watch"])
+@pytest.mark.parametrize("is_lost", [True, False], ids=["lost", "renewed"])
+def test_an_outage_ends_a_wait_for_partitions_only_with_the_membership(answers, is_lost):
+    member = Member(Store(), 300.0)
+    settle([member])
+    for _ in range(1 + answers):
+        member.go_on()
+    assert member.step.timeout_seconds == member.remaining()
+    if is_lost:
+        member.remaining = lambda: 0.0
+        with pytest.raises(NotHeld):
+            member.steps.throw(Unreachable(()))
+    else:
+        member.step = member.steps.throw(Unreachable(()))
+        assert member.step.timeout_seconds > member.remaining()  # a slow cluster gets the whole wait
+        settle([member])
