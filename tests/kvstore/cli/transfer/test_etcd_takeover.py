@@ -350,6 +350,15 @@ def test_a_key_whose_lease_etcd_has_lost_is_not_left_out_in_silence(both, monkey
         both.take_over(prepare=True)
 
 
+@pytest.mark.parametrize(("key", "lease"), [(b"/stuck", 7), (b"/ended", 0)])
+def test_the_lease_of_a_key_is_known_though_etcd_37_names_none_for_keys_only(key, lease):
+    def ask(method, key, keys_only=False):
+        row = {"key": base64.b64encode(key).decode()} | ({} if keys_only else {"lease": "7"})
+        return {"kvs": [row]} if key == b"/stuck" else {}
+
+    assert EtcdSide(SimpleNamespace(ask=ask)).lease_of(key) == lease
+
+
 @pytest.mark.full
 def test_large_values_get_their_lease(both):
     """The values that one transaction keeps are limited in size."""
