@@ -232,6 +232,31 @@ def test_a_passing_error_ends_no_upload_download_or_listing(serve, pauses, tmp_p
     assert Bucket(ADDRESS).sizes() == {"name": 3}
 
 
+@pytest.mark.parametrize(
+    "answer", [(409, "OperationAborted"), (400, "KMS.ThrottlingException"), (404, "NoSuchUpload")]
+)
+def test_a_write_is_repeated_if_the_code_asks_for_it(serve, pauses, answer):
+    objects = serve(lambda *_: None if pauses else answer)
+    Bucket(ADDRESS).write("name", b"abc")
+    assert objects == {"assent/name": b"abc"}
+
+
+@pytest.mark.parametrize(
+    ("answer", "advice"),
+    [
+        ((403, "RequestTimeTooSkewed"), "Correct the clock"),
+        ((403, "InvalidObjectState"), "cold storage"),
+        ((403, "AccessDenied"), "Check the credentials.*s3:ListBucket"),
+        ((409, "InvalidBucketState"), "InvalidBucketState"),
+    ],
+)
+def test_a_lasting_refusal_gets_its_advice_at_once(serve, pauses, answer, advice):
+    serve(lambda verb, *_: answer if verb == "GET" else None, {"assent/name": b"abc"})
+    with pytest.raises(ArchiveUnavailable, match=advice):
+        Bucket(ADDRESS).read("name")
+    assert not pauses
+
+
 def test_an_error_that_lasts_is_told_once_and_ends_the_call(serve, pauses, caplog):
     serve(lambda *_: (500, "InternalError"))
     assert read_source(ADDRESS, None).kind == "unreadable" and not pauses  # a node looks again by itself
