@@ -18,6 +18,8 @@ from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import snapshot
 from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, SnapshotFolder
 from kvstore.errors import Unreachable
+from raft.core.entries import SnapshotMeta
+from raft.disk.snapshot_files import SnapshotHeader
 from raft.storage import StorageError, StorageFailed
 from tests.harness.file_calls import FileCalls
 from tests.kvstore.cli.snapshot_source import Source
@@ -176,6 +178,19 @@ def test_a_failure_of_a_single_one_is_the_exit_code(tmp_path: Path) -> None:
     result = run(str(tmp_path), "--once", source=source)
     assert result.exit_code == exit_codes.UNREACHABLE and result.stderr.startswith("assent: ")
     assert list(tmp_path.iterdir()) == []
+
+
+def test_one_cluster_keeps_no_backup_of_another(tmp_path: Path) -> None:
+    former = tmp_path / "assent-20200101T000000Z"
+    former.write_bytes(SnapshotHeader("another", 1, SnapshotMeta(1, 1, b"", 0, 0)).encode())
+    result = run(str(tmp_path), "--once", "--one-cluster", "--keep", "1")
+    assert result.exit_code == 11 and "of the cluster another" in result.stderr
+    assert [*tmp_path.glob("assent-*")] == [former] and not (tmp_path / LAST_GOOD_NAME).exists()
+    assert run(str(tmp_path), "--once").exit_code == 0
+
+
+def test_one_cluster_begins_in_an_empty_folder_and_goes_on(tmp_path: Path) -> None:
+    assert [run(str(tmp_path), "--once", "--one-cluster").exit_code for _ in range(2)] == [0, 0]
 
 
 def test_it_goes_on_until_a_signal(tmp_path: Path, pauses: list[float]) -> None:
