@@ -70,6 +70,13 @@ _QUOTES = (
     "PHP and MySQL, or else --quotes keep"
 )
 _INI_COMMENT = re.compile(r"\s[;#]|^;|^#(?:\s|$)")
+# In `color = #fff`, the space belongs to the equals sign, and the value begins with #.
+_INI_COLOR = re.compile(r"[^=:;#]*[=:]\s*#(?=\S)")
+
+_IN_QUOTES = re.compile(r"""(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*')""", re.DOTALL)
+_COMMENTS = (
+    "Use --comments strip if comments begin after a space, or --comments keep if all is part of the value"
+)
 
 
 def parse(text: str, format_name: str, **options: bool) -> Any:
@@ -135,10 +142,28 @@ def _texts(table: dict[str, Tree], path: str, format_name: str) -> dict[str, str
     return {name: encode_value(value) for name, value in table.items()}
 
 
+def _without_comment(text: str, signs: str, where: str) -> str:
+    """Cuts a line at the first of `signs` that follows white space and is outside quotes.
+
+    A quote within a word may be an apostrophe. Raises TreeError if the result depends on that.
+    """
+    readings = set()
+    for opening in r"(?<!\\)", r"(?<![\\\w])":
+        found = re.finditer(rf"{opening}{_IN_QUOTES.pattern}|(\s[{signs}])", text)
+        readings.add(next((text[: each.start()].rstrip() for each in found if each[1]), text))
+    if len(readings) > 1:
+        raise TreeError(
+            where,
+            "is the quote within a word an apostrophe? Then put the comment on a line of its own. Otherwise "
+            "put the whole word in the quotes",
+        )
+    return readings.pop()
+
+
 # ---- .env ----
 
 
-def _parse_env(text: str, *, expand: bool = False) -> dict[str, str]:
+def _parse_env(text: str, *, expand: bool = False, comments: str = "") -> dict[str, str]:
     from dotenv.parser import parse_stream
 
     table: dict[str, str] = {}
@@ -156,14 +181,21 @@ def _parse_env(text: str, *, expand: bool = False) -> dict[str, str]:
             raise TreeError(line, "what stands before = is no name: is this another format?")
         value = binding.value
         if found := _ENV_VALUE.fullmatch(written):
-            _check_env_value(found["value"], line, expand=expand)
-            if expand and not found["value"].startswith("'"):
+            checked = found["value"]
+            if comments and checked.startswith(("'", '"')):  # only a comment can follow the quotes
+                checked = quoted[0] if (quoted := _IN_QUOTES.match(checked)) else checked
+            elif comments == "strip":
+                value = checked = _without_comment(written.partition("=")[2], "#", line).strip()
+            elif comments == "keep":
+                value = checked.strip()
+            _check_env_value(checked, line, expand=expand, comments=comments)
+            if expand and not checked.startswith("'"):
                 value = expanded(value, table, line)
         _add(table, binding.key, value, line)
     return table
 
 
-def _check_env_value(written: str, line: str, *, expand: bool) -> None:
+def _check_env_value(written: str, line: str, *, expand: bool, comments: str) -> None:
     """Refuses what programs and shells read differently."""
     quote = written[:1]
     if quote == "'":
@@ -182,10 +214,8 @@ def _check_env_value(written: str, line: str, *, expand: bool) -> None:
         if _ODD_ESCAPE.match(written):
             raise TreeError(line, "programs differ about a \\ in these double quotes: use single quotes")
         return
-    if "#" in written:
-        raise TreeError(
-            line, "is what follows # a comment? Put it on a line of its own, or the value in quotes"
-        )
+    if "#" in written and not comments:
+        raise TreeError(line, f"is what follows # a comment? {_COMMENTS}")
     if "\\" in written:
         raise TreeError(line, "programs differ about \\ without quotes: put the value in single quotes")
     check_plain(written.strip(), line)
@@ -291,8 +321,10 @@ def _dump_properties(table: dict[str, str]) -> str:
 # ---- INI ----
 
 
-def _parse_ini(text: str, *, multiline: bool = False, quotes: str = "") -> dict[str, Any]:
+def _parse_ini(text: str, *, multiline: bool = False, quotes: str = "", comments: str = "") -> dict[str, Any]:
     """Names before the first section, as PHP has them, stand beside the sections."""
+    if comments == "strip":
+        text = "\n".join(_ini_line(line, number) for number, line in enumerate(text.split("\n"), 1))
     tables = _read_ini(text, multiline)
     for found in _TWO_NAMES.finditer(text):
         if not (multiline and found[0][0].isspace()):
@@ -306,11 +338,19 @@ def _parse_ini(text: str, *, multiline: bool = False, quotes: str = "") -> dict[
         for name, value in table.items():
             _check_name(name, place.strip() or "before the first section")
             if "\n" not in value:
-                table[name] = _ini_value(place + name, value, quotes)
+                table[name] = _ini_value(place + name, value, quotes, comments)
     first = tables.pop(_NO_SECTION)
     if both := first.keys() & tables.keys():
         raise TreeError(f"[{min(both)}]", "a setting before the first section has the same name")
     return {**first, **tables}
+
+
+def _ini_line(line: str, number: int) -> str:
+    """Returns a line without the comment after its value."""
+    if line.lstrip().startswith((";", "#")) or (line.startswith("[") and _SECTION.match(line)):
+        return line  # the parser knows these comments
+    start = found.end() if (found := _INI_COLOR.match(line)) else 0
+    return line[:start] + _without_comment(line[start:], ";#", f"line {number}")
 
 
 def _read_ini(text: str, multiline: bool) -> dict[str, dict[str, str]]:
@@ -343,7 +383,7 @@ def _read_ini(text: str, multiline: bool) -> dict[str, dict[str, str]]:
     return tables
 
 
-def _ini_value(where: str, value: str, quotes: str) -> str:
+def _ini_value(where: str, value: str, quotes: str, comments: str) -> str:
     """Within quotes, no sign begins a comment. So what follows them can only be one."""
     if quotes and (quoted := _QUOTED_INI.fullmatch(value)):
         if quotes == "keep":
@@ -357,8 +397,8 @@ def _ini_value(where: str, value: str, quotes: str) -> str:
         raise TreeError(where, _QUOTES)
     if quotes == "strip" and value[:1] in ('"', "'"):
         raise TreeError(where, "where does the quoted value end? --quotes keep stores it as it is")
-    if _INI_COMMENT.search(value):
-        raise TreeError(where, "is what follows ; or # a comment? Put it on a line of its own")
+    if _INI_COMMENT.search(value) and not comments:
+        raise TreeError(where, f"is what follows ; or # a comment? {_COMMENTS}")
     check_plain(value, where)
     return value
 

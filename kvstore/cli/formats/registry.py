@@ -14,13 +14,19 @@ from kvstore.plain_text import why_no_settings
 
 FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
 TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text
-# The options of `import` that say how to read a file, and the format that each is for.
-FORMAT_OF_OPTION = {"document": "yaml", "expand": "env", "multiline": "ini", "quotes": "ini"}
+# The options of `import` that say how to read a file, and the formats that each is for.
+FORMATS_OF_OPTION = {
+    "document": ("yaml",),
+    "expand": ("env",),
+    "multiline": ("ini",),
+    "quotes": ("ini",),
+    "comments": ("env", "ini"),
+}
 _SUFFIXES = {f".{name}": name for name in FORMATS} | {".yml": "yaml", ".jsonc": "json", ".json5": "json"}
 
 
 def parse(text: str, format_name: str, **options: object) -> Tree:
-    """The tree in a file's text. `options` are those of FORMAT_OF_OPTION. Raises TreeError."""
+    """The tree in a file's text. `options` are those of FORMATS_OF_OPTION. Raises TreeError."""
     tree: Tree = _module_of(format_name).parse(text, format_name, **options)
     return tree
 

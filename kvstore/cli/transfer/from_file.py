@@ -36,7 +36,7 @@ class Reading(NamedTuple):
     slashes: str | None
     replace: bool
     keep_types: bool
-    of_format: Mapping[str, object]  # those of file_formats.FORMAT_OF_OPTION that were given
+    of_format: Mapping[str, object]  # those of registry.FORMATS_OF_OPTION that were given
 
 
 def contents_of(file: str, prefix: str, reading: Reading) -> Contents:
@@ -52,8 +52,10 @@ def _format_of(file: str, reading: Reading) -> str:
         endings = ", .".join(registry.FORMATS)
         raise click.UsageError(f"--format is needed, because the name {file!r} ends in none of .{endings}")
     for option in reading.of_format:
-        if (its_format := registry.FORMAT_OF_OPTION[option]) != format_name:
-            raise click.UsageError(f"--{option} is for the format {its_format}, not for {format_name}")
+        if format_name not in (formats := registry.FORMATS_OF_OPTION[option]):
+            raise click.UsageError(
+                f"--{option} is for the format {' or '.join(formats)}, not for {format_name}"
+            )
     return format_name
 
 
