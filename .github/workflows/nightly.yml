@@ -24,7 +24,12 @@ jobs:
           - make sim SEEDS=1000 FIRST="${GITHUB_RUN_NUMBER}000"
           - make campaign NAME=fuzz SECONDS=600 FIRST="${GITHUB_RUN_NUMBER}000"
           - make campaign NAME=forming FIRST="${GITHUB_RUN_NUMBER}000"
-          - make campaign NAME=faults
+          - make campaign NAME=faults FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=garbage FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=recipes FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=releases FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=outages FIRST="${GITHUB_RUN_NUMBER}000"
+          - make campaign NAME=memory FIRST="${GITHUB_RUN_NUMBER}000"
           - make lab MINUTES=20
           - make campaign NAME=chaos MINUTES=20
           - make campaign NAME=chaos MINUTES=20 CLUSTER=1
@@ -34,7 +39,6 @@ jobs:
           - make campaign NAME=s3
           - make campaign NAME=greed
           - make campaign NAME=schedules
-          - make campaign NAME=garbage
           - make campaign NAME=kills
           - make campaign NAME=mutants
           - make campaign NAME=coverage
