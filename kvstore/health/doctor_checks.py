@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 MAX_LAG_ENTRIES: Final = 10_000  # a node further behind may need a snapshot, as logs keep no more
 MAX_SYNC_SECONDS: Final = 0.1
+PROXY_DOWN_SECONDS: Final = 60  # as in the alert AssentEtcdProxyDown
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
 SCARCE_SPACE_FACTOR: Final = 2  # warn if a node has less than twice the free disk space that it needs
@@ -76,6 +77,7 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _disks(cluster)
     yield from _open_files(cluster)
     yield from _frames(cluster)
+    yield from _proxies(cluster)
     yield from doctor_time.clocks(cluster)
     yield from doctor_time.history(cluster)
     yield from doctor_time.archives(cluster)
@@ -511,6 +513,14 @@ def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:
                 yield CheckResult(WARNING, "dropped frames", found, _LOST_FRAMES[reason])
     if known and is_well:
         yield CheckResult(OK, "dropped frames", "none that matter")
+
+
+def _proxies(cluster: SeenCluster) -> Iterator[CheckResult]:
+    for node in cluster.nodes:
+        if (seconds := node.metrics.get("etcd_proxy_down_seconds", 0)) >= PROXY_DOWN_SECONDS:
+            found = f"the etcd proxy of {node.name} has not run for {seconds} s"
+            remedy = "The node's log says why, before etcd_ended. Look whether another program has its port."
+            yield CheckResult(WARNING, "etcd proxy", found, remedy)
 
 
 def _alarms(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:

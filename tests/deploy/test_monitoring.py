@@ -91,6 +91,14 @@ def test_the_board_says_which_line_is_which() -> None:
     assert lines and all(panel["options"]["legend"]["showLegend"] for panel in lines)
 
 
+def test_the_panel_of_alarms_has_the_tested_query_and_is_green_only_at_zero() -> None:
+    [panel] = [each for each in board()["panels"] if each["title"] == "Alarms"]
+    tested = {case["expr"] for test in rule_tests() for case in test.get("promql_expr_test", ())}
+    assert set(queries_of([panel])) <= tested
+    steps = panel["fieldConfig"]["defaults"]["thresholds"]["steps"]
+    assert [(step["value"], step["color"]) for step in steps] == [(None, "red"), (0, "green"), (1, "red")]
+
+
 def test_a_wrong_name_is_seen() -> None:
     assert wrong_in("rate(assent_wal_sync_seconds[5m])") == ["assent_wal_sync_seconds"]
     assert wrong_in('assent_alarm{node="n1"}') == ["node"]

@@ -155,10 +155,20 @@ def fill_disk(cluster: MemoryCluster, leader: str) -> None:
     cluster.run(2.0)
 
 
+def exceed_quota(cluster: MemoryCluster, leader: str) -> None:
+    cluster.systems[leader]._by_name["gateway"].actor._space_alarm._quota_bytes = 1
+    put(cluster, leader)
+    cluster.run(2.0)
+
+
 def start_with_quota(cluster: MemoryCluster, leader: str) -> None:
     cluster.crash(leader)
     cluster._changes["quota_mib"] = QUOTA_MIB
     cluster.start(leader)
+
+
+def lose_proxy(cluster: MemoryCluster, leader: str) -> None:
+    cluster.systems[leader]._by_name["gateway"].actor._overview.sources.proxy_down_seconds = lambda: 61.5
 
 
 def ask_without_a_key(cluster: MemoryCluster, leader: str) -> None:
@@ -225,7 +235,9 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
     },
     set_clock_ahead: {"peer_clock_offset_milliseconds": 199_000},
     fill_disk: {"disk_free_bytes": -LARGE, "disk_wanted_bytes": LARGE},
+    exceed_quota: {"puts_refused": 1},
     start_with_quota: {"store_quota_bytes": QUOTA_MIB << 20},
+    lose_proxy: {"etcd_proxy_down_seconds": 61},
     ask_without_a_key: {"auth_refused_total": 1},
 }
 # These are there from the start, whatever happens.

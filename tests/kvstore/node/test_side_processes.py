@@ -13,6 +13,7 @@ import pytest
 from kvstore.node import side_processes
 from kvstore.node.config.settings import load_settings
 from raft.disk.file_system import OsFiles
+from tests.harness.waiting import wait_for
 from tests.kvstore.node.least_settings import ENOUGH
 
 
@@ -77,3 +78,32 @@ def test_a_node_can_take_its_lock_again_while_a_child_that_has_ended_is_launched
         with pytest.raises(BlockingIOError):  # a second node is still refused
             files.lock(tmp_path / "lock")
         files.close(lock)
+
+
+def test_a_proxy_is_down_through_all_failed_starts_until_one_lasts(monkeypatch):
+    steps, seen, launch = [], [], subprocess.Popen
+    downtime = side_processes.Downtime(lambda: sum(steps))
+
+    def fail_three_times(command, **options):
+        steps.append(2)
+        seen.append(downtime.seconds())
+        return launch(["false" if len(seen) <= 3 else "cat"], **options)
+
+    monkeypatch.setattr(subprocess, "Popen", fail_three_times)
+    monkeypatch.setattr(side_processes, "AGAIN_SECONDS", 0.01)
+    settings = load_settings({**ENOUGH, "etcd": "127.0.0.1:2379"}, {})
+    with side_processes.etcd_process(settings, None, downtime=downtime):
+        wait_for(lambda: len(seen) == 4)
+        steps.append(side_processes.RUNNING_SECONDS)
+        assert (seen, downtime.seconds()) == ([0, 2, 4, 6], 0)
+
+
+def test_an_end_after_a_good_run_counts_anew():
+    steps = []
+    downtime = side_processes.Downtime(lambda: sum(steps))
+    for _ in range(2):
+        downtime.note_start()
+        steps.append(3600)
+        downtime.note_end()
+        steps.append(30)
+        assert downtime.seconds() == 30

@@ -94,6 +94,11 @@ def test_what_is_wrong_on_one_node_is_found(changes: dict[str, Any], expected: t
     assert troubles(seen(1), seen(2, **changes), seen(3)) == [expected]
 
 
+@pytest.mark.parametrize(("seconds", "expected"), [(59, []), (60, [(WARNING, "etcd proxy")])])
+def test_a_proxy_is_missed_after_a_minute(seconds: int, expected: list[tuple[str, str]]) -> None:
+    assert troubles(seen(1), seen(2, {"etcd_proxy_down_seconds": seconds}), seen(3)) == expected
+
+
 def test_round_trips_are_judged_by_the_election_timeout() -> None:
     """A round trip of 300 ms is in the bucket from 205 to 410 ms. It needs a timeout of 900 ms."""
     slow = {"peer_round_trip_seconds": {"n2": histogram(12), "n3": histogram(1)}}

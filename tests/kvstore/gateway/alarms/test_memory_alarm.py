@@ -79,6 +79,15 @@ def test_the_leader_refuses_puts_for_a_follower_until_that_is_gone():
     assert put(cluster, leader)[0] == protocol.OK
 
 
+def test_a_series_tells_a_full_memory_from_a_nearly_full_one():
+    cluster, leader, gauge = with_gauged_follower()
+    for free_mib, refused in (200, 0), (100, 1):
+        gauge.free_mib = free_mib
+        cluster.run(2.5)
+        [(_, series)] = cluster.client(leader).call(protocol.METRICS, [])
+        assert series["puts_refused"] == refused
+
+
 def lagging():
     cluster, leader, gauge = with_gauged_follower(snapshot_interval_entries=10, trailing_entries=0)
     put(cluster, leader, b"old", bytes(1000))
