@@ -89,3 +89,14 @@ def test_only_jobs_that_publish_may_write_and_they_run_no_code_of_the_repository
 def test_the_quick_tests_run_on_each_python_that_the_package_names() -> None:
     job = yaml.safe_load(source(Path(".github/workflows/checks.yml")))["jobs"]["test"]
     assert job["strategy"]["matrix"]["python"] == re.findall(r"Python :: (3\.\d+)", source(Path("setup.cfg")))
+
+
+@pytest.mark.parametrize(("failing", "code"), [("simulator", 2), ("lab", 2), ("nothing", 0)])
+def test_the_campaign_service_runs_all_parts_and_fails_with_any(
+    tmp_path: Path, failing: str, code: int
+) -> None:
+    (tmp_path / "python").write_text(f'#!/bin/sh\necho "$2"\ncase "$2" in *{failing}*) exit 1;; esac\n')
+    (tmp_path / "python").chmod(0o755)
+    words = ["make", "-s", "-o", ".venv/.test", "campaign-service", "VENV=.venv", f"BIN={tmp_path}"]
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True)
+    assert "tests.lab.service" in done.stdout and done.returncode == code
