@@ -33,7 +33,7 @@ _pack: Final[Callable[[Any], bytes]] = _packer.pack
 def keys_of_page(store: Store, read: list[Any]) -> int:
     """Returns the cost of a page, as a number of keys that are looked at."""
     _, _, _, start_revision, limit_bytes, flags = read
-    if start_revision == 0:
+    if not 0 < start_revision <= store.revision:  # nothing to read, as for most requests that will wait
         return 0
     keys = HISTORY_KEYS * (DEFAULT_HISTORY_BYTES + _limit_bytes(limit_bytes)) // (2 * DEFAULT_HISTORY_BYTES)
     keys += store.history.size_at(start_revision)

@@ -130,3 +130,13 @@ def test_a_woken_crowd_is_answered_in_portions_and_holds_up_no_other_user(servic
     assert events(last) == [("put", "/app/a")]
     early = len(crowd.answers(0))
     assert early < waiting.MAX_REREADS and early + len(service.gather(crowd)) == 200
+
+
+def test_thousands_of_waits_may_come_at_once(service):
+    revision, clients = service.put("/other"), [service.plain(service.following, WEB) for _ in range(4)]
+    for client in clients:
+        for _ in range(600):
+            client.send("changes", prefix="/app/", after_revision=revision, wait=60)
+        service.turn_all()
+    service.run(1.5)
+    assert service.metric(service.following, "watch_waits") == 2400
