@@ -27,12 +27,12 @@ export type ErrorCode =
   | "upgrade_needed"
   | "wrong_cluster";
 
-export const IN_DOUBT = " (the write may have been applied)";
+export const IN_DOUBT = " (keys may have changed)";
 
 export class AssentError extends Error {
   override readonly name = "AssentError";
   readonly code: ErrorCode;
-  /** True if the failed write may have been applied, or may yet be. */
+  /** True if the failed write may have been applied, or may yet be, or if a lock's work has begun. */
   readonly mayHaveApplied: boolean;
 
   constructor(code: ErrorCode, message: string, options: { mayHaveApplied?: boolean; cause?: unknown } = {}) {

@@ -59,7 +59,9 @@ export class RenewedLease implements Lease {
     const revoked = this.#transport.control.ask({ op: "revoke_lease", lease: this.id, cluster: this.cluster }, options);
     this.#transport.finishBeforeClose(revoked);
     await revoked.catch((error) => {
-      if (!hasCode(error, "lease_not_found", "wrong_cluster", "closed")) throw error;
+      if (hasCode(error, "lease_not_found", "wrong_cluster", "closed")) return;
+      // Nobody renews the lease any more, so its keys end in any case.
+      throw new AssentError(error.code, error.message, { mayHaveApplied: true });
     });
   }
 

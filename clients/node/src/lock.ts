@@ -81,11 +81,24 @@ class Contender {
   async hold<T>(position: Position, work: Work<T>): Promise<T> {
     this.#guardKey(position).catch((error) => this.lease.lose(error.message));
     const fence = { key: this.#key, createRevision: this.#token, cluster: this.lease.cluster };
+    let cause: unknown;
     try {
-      return await work({ token: this.#token, signal: this.signal, fence });
-    } finally {
-      this.signal.throwIfAborted(); // a loss outranks the result, and the error that the loss has caused
+      const result = await work({ token: this.#token, signal: this.signal, fence });
+      if (!this.signal.aborted) return result;
+    } catch (error) {
+      if (hasCode(error, "condition_failed")) await this.#checkKey().catch(ignore);
+      if (!this.signal.aborted) throw error;
+      cause = error;
     }
+    // A loss outranks the result, and the error that it has caused. The work has run, so it is not safe to repeat.
+    const { reason } = this.signal;
+    throw new AssentError(reason.code, reason.message, { mayHaveApplied: true, cause: cause ?? reason.cause });
+  }
+
+  /** The refusal of a fenced write can overtake the news that the key is gone. */
+  async #checkKey(): Promise<void> {
+    const get = { op: "get", key: encodeKey(this.#key), cluster: this.lease.cluster };
+    if (!this.#isOwn(await this.transport.locks.ask(get, { signal: this.signal }))) this.lease.lose("its key is gone");
   }
 
   /** If the cluster does not answer, the lease expires. */

@@ -99,6 +99,20 @@ test("a new value keeps the lock, and a deleted key loses it", async (t) => {
   await assert.rejects(client.put("/late", "", { when }), { code: "condition_failed" });
 });
 
+test("a refused fence is a lost lock, whose error says that the work has run", async (t) => {
+  const client = await clientOf(t, cluster);
+  const lose = ({ fence }) => Promise.all([client.delete(fence.key), client.put("/late", "", { when: fence })]);
+  const { code, mayHaveApplied, cause } = await client.lock("/refused", lose, LONG).catch((error) => error);
+  assert.deepEqual([code, mayHaveApplied, cause?.code], ["lock_lost", true, "condition_failed"]);
+  const conflict = ({ fence }) => client.put("/late", "", { when: [fence, { key: "/late", version: 9 }] });
+  await assert.rejects(client.lock("/refused", conflict, LONG), { code: "condition_failed" });
+});
+
+test("a revocation that is given up may still delete the keys", async (t) => {
+  const lease = await (await clientOf(t, cluster)).lease();
+  await assert.rejects(lease.revoke({ signal: AbortSignal.abort() }), { code: "aborted", mayHaveApplied: true });
+});
+
 test("a blocked event loop loses the lock before any timer runs, and a waiter queues again", async (t) => {
   const client = await clientOf(t, cluster);
   let waiter;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import { chmodSync, copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { connect } from "assentd";
 import { clientOf, next, startCluster, startRelay, until } from "./helpers.mjs";
@@ -61,6 +61,14 @@ test("a damaged key file is named, and not quoted", async () => {
   const keys = `${encrypted.directory}/damaged.key`;
   writeFileSync(keys, readFileSync(encrypted.keys, "utf8").replace(/^secret = "/m, "secret = "));
   await assert.rejects(connect({ keys }), { code: "keys_unusable", message: /^[^=]*damaged.key[^=]*$/ });
+});
+
+test("a key file that every user can read is refused", async () => {
+  const keys = `${encrypted.directory}/public.key`;
+  copyFileSync(encrypted.keys, keys);
+  chmodSync(keys, 0o644);
+  const connected = connect({ keys, endpoints: encrypted.endpoints }).then((client) => client.close());
+  await assert.rejects(connected, { code: "keys_unusable", message: /chmod/ });
 });
 
 test("a lock and a watch outlast a key rotation, and wrong keys get advice", async (t) => {

@@ -39,7 +39,9 @@ export class Nodes {
   timeout(lastRefusal: string | undefined): AssentError {
     if (this.best) return new AssentError("timeout", `the time is up${lastRefusal ? `: ${lastRefusal}` : ""}`);
     const tried = [...this.#byEndpoint].map(([name, { problem }]) => (problem ? `${name} (${problem.message})` : name));
-    const advice = "Start a cluster with `assent up`, or name yours in ASSENT_ENDPOINTS or the option endpoints";
+    const advice = this.cluster
+      ? "Check the nodes with `assent doctor`"
+      : "Start a cluster with `assent up`, or name yours in ASSENT_ENDPOINTS, and any key file in ASSENT_KEYS";
     return new AssentError("timeout", `no node serves at ${tried.join(", ")}. ${advice}`);
   }
 

@@ -1,6 +1,6 @@
 // Finds the endpoints and keys of a client, in the same order as the Python client.
 
-import { readFileSync } from "node:fs";
+import { constants, readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import { parse } from "smol-toml";
 import { demand } from "../checks.js";
@@ -29,14 +29,17 @@ export function addressOf(endpoint: string): Address | undefined {
 export function readKeys(path: string): Keys {
   const isKey = (key: unknown) => typeof key === "string" && /^[\da-zA-Z.:+=^!/*?&<>()[\]{}@%$#-]{40}$/.test(key);
   let problem = "is not the key file of a client";
+  let isPublic = false;
   try {
     const keys = { ...parse(readFileSync(path, "utf8")), path } as Keys;
-    if (keys.cluster_keys.length && [keys.public, keys.secret, ...keys.cluster_keys].every(isKey)) return keys;
+    if (process.platform !== "win32" && statSync(path).mode & constants.S_IROTH) isPublic = true;
+    else if (keys.cluster_keys.length && [keys.public, keys.secret, ...keys.cluster_keys].every(isKey)) return keys;
   } catch (error) {
     // The parser's own message would quote the secret.
     const { code } = error as NodeJS.ErrnoException;
     if (code) problem = `cannot be read (${code})`;
   }
+  if (isPublic) throw new AssentError("keys_unusable", `every user can read ${path}. Forbid that with chmod o-r`);
   throw new AssentError("keys_unusable", `${path} ${problem}. Name root.key, or a file from \`assent user add\``);
 }
 
