@@ -517,7 +517,7 @@ def _frames(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 def _proxies(cluster: SeenCluster) -> Iterator[CheckResult]:
     for node in cluster.nodes:
-        if (seconds := node.metrics.get("etcd_proxy_down_seconds", 0)) >= PROXY_DOWN_SECONDS:
+        if (seconds := node.metrics.get("etcd_proxy_down_milliseconds", 0) // 1000) >= PROXY_DOWN_SECONDS:
             found = f"the etcd proxy of {node.name} has not run for {seconds} s"
             remedy = "The node's log says why, before etcd_ended. Look whether another program has its port."
             yield CheckResult(WARNING, "etcd proxy", found, remedy)

@@ -116,7 +116,9 @@ SERIES: Final = (
     Series("watch_messages_total", "counter", "Messages published; each counts once"),
     Series("watch_dropped_total", "counter", "Messages not published, because too many bytes waited"),
     Series("auth_refused_total", "counter", "What keys or rights refused", ("reason",)),
-    Series("etcd_proxy_down_seconds", "gauge", "Time since the etcd proxy ran; 0: it runs, or there is none"),
+    Series(
+        "etcd_proxy_down_milliseconds", "gauge", "Time since the etcd proxy ran; 0: it runs, or there is none"
+    ),
     Series("alarm", "gauge", "1 while the alarm lasts", ("name", "subject")),
     Series("process_cpu_seconds_total", "counter", "Processor time that the node's process took"),
     Series("process_resident_memory_bytes", "gauge", "Memory that the process has"),

@@ -237,7 +237,7 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
     fill_disk: {"disk_free_bytes": -LARGE, "disk_wanted_bytes": LARGE},
     exceed_quota: {"puts_refused": 1},
     start_with_quota: {"store_quota_bytes": QUOTA_MIB << 20},
-    lose_proxy: {"etcd_proxy_down_seconds": 61},
+    lose_proxy: {"etcd_proxy_down_milliseconds": 61_000},
     ask_without_a_key: {"auth_refused_total": 1},
 }
 # These are there from the start, whatever happens.

@@ -96,7 +96,7 @@ def test_what_is_wrong_on_one_node_is_found(changes: dict[str, Any], expected: t
 
 @pytest.mark.parametrize(("seconds", "expected"), [(59, []), (60, [(WARNING, "etcd proxy")])])
 def test_a_proxy_is_missed_after_a_minute(seconds: int, expected: list[tuple[str, str]]) -> None:
-    assert troubles(seen(1), seen(2, {"etcd_proxy_down_seconds": seconds}), seen(3)) == expected
+    assert troubles(seen(1), seen(2, {"etcd_proxy_down_milliseconds": seconds * 1000}), seen(3)) == expected
 
 
 def test_round_trips_are_judged_by_the_election_timeout() -> None:
