@@ -19,6 +19,7 @@ REFUSAL_BYTES: Final = 256  # refusing a reply up to this size would save nothin
 # This part of the free memory is not shared out. It is below the floor for large replies, which can therefore
 # not crowd out the small ones.
 FLOOR_BYTES: Final = 12 << 20
+LONE_FLOOR_BYTES: Final = 4 << 20  # for a reply to a client that has read all earlier ones
 LAST_BYTES: Final = 16 << 20  # above the floor, so that the clients that read keep a share
 _SHARES: Final = 4
 
@@ -31,7 +32,9 @@ def may_queue(sources: Sources, caller: Caller, size_bytes: int, *, held_bytes: 
     own_bytes = outflow.waiting_bytes + held_bytes
     if own_bytes + size_bytes <= ALWAYS_BYTES or size_bytes <= REFUSAL_BYTES:
         return True
-    return sources.has_memory_for(size_bytes, FLOOR_BYTES + _SHARES * own_bytes)
+    return sources.has_memory_for(
+        size_bytes, FLOOR_BYTES + _SHARES * own_bytes if own_bytes else LONE_FLOOR_BYTES
+    )
 
 
 def note_queued(sources: Sources, caller: Caller, size_bytes: int) -> None:

@@ -93,7 +93,7 @@ def test_with_the_last_memory_only_a_client_that_does_not_read_is_cut(way):
 
 @pytest.mark.parametrize("way", WAYS)
 def test_below_the_floor_a_connection_gets_so_little_that_hundreds_end_no_node(way):
-    assert [Desk(way, value_bytes, FLOOR_BYTES - 1).served(10) for value_bytes in (5000, 60_000)] == [3, 0]
+    assert [Desk(way, value_bytes, FLOOR_BYTES - 1).served(10) for value_bytes in (5000, 60_000)] == [3, 1]
 
 
 def test_the_answer_to_a_write_in_json_is_never_replaced():
