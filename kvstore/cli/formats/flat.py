@@ -74,6 +74,7 @@ _INI_COMMENT = re.compile(r"\s[;#]|^;|^#(?:\s|$)")
 _INI_COLOR = re.compile(r"[^=:;#]*[=:]\s*#(?=\S)")
 
 _IN_QUOTES = re.compile(r"""(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*')""", re.DOTALL)
+_QUOTED_PART = r"""(?:"(?:[^"\\]|\\.)*"|'[^']*')"""  # unlike in .env, single quotes have no escapes
 _COMMENTS = (
     "Use --comments strip if comments begin after a space, or --comments keep if all is part of the value"
 )
@@ -149,7 +150,7 @@ def _without_comment(text: str, signs: str, where: str) -> str:
     """
     readings = set()
     for opening in r"(?<!\\)", r"(?<![\\\w])":
-        found = re.finditer(rf"{opening}{_IN_QUOTES.pattern}|(\s[{signs}])", text)
+        found = re.finditer(rf"{opening}{_QUOTED_PART}|(\s[{signs}])", text)
         readings.add(next((text[: each.start()].rstrip() for each in found if each[1]), text))
     if len(readings) > 1:
         raise TreeError(

@@ -43,6 +43,7 @@ def test_other_formats_refuse_the_option():
         ("env", "b=1 # one\na=${b}0 # not ${c}", {"expand": True}, "10"),
         ("ini", "a = ; none", {}, ""),
         ("ini", "a=; ; a sign", {}, ";"),
+        ("ini", r"a='C:\d ;x\' ; c", {"quotes": "keep"}, r"'C:\d ;x\'"),
         ("ini", "a = #fff ; white", {}, "#fff"),
         ("ini", "a:1 ; or a=2\n[b #1] ; c", {}, "1"),
         ("ini", 'a = "x ; y" ; "z"', {"quotes": "strip"}, "x ; y"),
