@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, Final
 
 import msgpack
@@ -35,6 +36,9 @@ def split_session(given: object) -> tuple[str, int]:
     return parts[1], int(parts[2])
 
 
+_split_known: Final = lru_cache(1024)(split_session)  # keeps only valid names, which are short
+
+
 def take_session(fields: dict[str, Any]) -> tuple[str, int, bytes]:
     """Removes the three fields. Returns the cluster's name, the session's id, and a head for `in_session`."""
     try:
@@ -44,7 +48,7 @@ def take_session(fields: dict[str, Any]) -> tuple[str, int, bytes]:
             "session, sequence and oldest_open go together; oldest_open is the lowest sequence "
             "that you may still send, this one included"
         ) from None
-    cluster, session_id = split_session(session)
+    cluster, session_id = _split_known(session) if type(session) is str else split_session(session)
     sequence, oldest = to_integer("sequence", sequence), to_integer("oldest_open", oldest)
     if not 1 <= oldest <= sequence < oldest + MAX_UNACKNOWLEDGED:
         raise ValueError(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import astuple
+
 import pytest
 
 from kvstore import protocol
@@ -9,6 +12,7 @@ from kvstore import protocol_codes as codes
 from kvstore.gateway.json import forgotten_sessions
 from kvstore.gateway.json.forgotten_sessions import REPEAT_SECONDS, ForgottenSessions
 from kvstore.gateway.json.forwarder import BATCH_WRITES
+from kvstore.gateway.json.operations import Mistake, translate
 from kvstore.protocol.users import Limits
 from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.gateway.json.plain import Plain
@@ -142,3 +146,14 @@ def test_a_closing_under_way_is_repeated_only_after_a_while():
     surplus[:] = 2, 3
     assert forgotten.closings(1) == [protocol.close_session_body(3, 1, 0)]
     assert forgotten.closings(REPEAT_SECONDS) == [protocol.close_session_body(2, 1, 0)]
+
+
+@pytest.mark.parametrize("name", ["op", "key", "value", "session", "sequence", "oldest_open"])
+def test_the_short_way_of_a_plain_put_equals_the_general_one(name):
+    def translated(fields):
+        request = translate(json.dumps(fields).encode())
+        return request if isinstance(request, Mistake) else astuple(request)
+
+    for given in ["", "é", "7", 0, 300, 2**53, 1.0, None, True, [[]], {"base64": "/w=="}, "v" * (2 << 20)]:
+        fields = put("0123456789abcdef-5-7") | {name: given}
+        assert translated(fields) == translated(fields | {"lease": 0})
