@@ -57,6 +57,9 @@ class PrivatePort(Port):
     def is_open(self, connection: bytes) -> bool:
         return connection in self._streams or self._public.is_open(connection)
 
+    def descriptor_of(self, connection: bytes) -> int | None:
+        return None if connection in self._streams else self._public.descriptor_of(connection)
+
     def address_of(self, connection: bytes) -> str:
         return self._address if connection in self._streams else self._public.address_of(connection)
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 import tempfile
+from unittest.mock import Mock
 
 import pytest
 import zmq
@@ -91,3 +93,12 @@ def test_a_turn_takes_few_transactions_and_keeps_their_order(ends):
         assert len(frames) <= 4
         taken += [payload for _, payload in frames]
     assert taken == sent
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the door")
+def test_a_port_with_a_door_asks_the_public_one_which_alone_knows_connections_with_keys(ends):
+    transport, _ = ends
+    transport._ports["client"].descriptor_of = {b"with a key": 77}.get
+    transport.open_door("client", "local")
+    transport.update_outflow("client", b"with a key", outflow := Mock())
+    outflow.update.assert_called_once_with(77)

@@ -1,4 +1,4 @@
-"""Each write in JSON is translated to the same bytes for ever.
+"""Each write in JSON is translated to the same bytes forever.
 
 A session compares the checksum of a repeated write with that of the first attempt, and a node of another
 release may have translated that one. So never change a line of `json-writes.txt`. For a new operation or

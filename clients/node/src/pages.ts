@@ -37,7 +37,7 @@ export async function nextChanges(
   while (true) {
     const request = { op: "changes", ...range, cluster, after_revision: revision };
     let page = await transport.waitLane().ask({ ...request, wait: WAIT_SECONDS }, options);
-    // The node or the user has too many waits. Asking for a place again and again could hide changes for ever.
+    // The node or the user has too many waits. Asking for a place again and again could hide changes forever.
     const mustPoll = !page.ok;
     if (mustPoll) page = await transport.polls.ask(request, options);
     if (page.events.length) return page;
