@@ -57,9 +57,6 @@ class UnreadReplies:
         self._searched_at = float("-inf")  # for connections that have ended
         self.total_bytes = 0  # the sum over _unread
 
-    def bytes_of(self, connection: bytes) -> int:
-        return self._bytes_of[connection]
-
     def is_behind(self, connection: bytes, size_bytes: int) -> bool:
         """Tells whether this connection has to confirm first. Its only reply may have any size."""
         own_bytes = self._bytes_of[connection]

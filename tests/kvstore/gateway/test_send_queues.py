@@ -102,3 +102,13 @@ def test_the_answer_to_a_write_in_json_is_never_replaced():
     desk.connection.send(json.dumps({"op": "delete", "key": "k", "id": "€" * 128}).encode())
     desk.cluster.run(0.2)
     assert [json.loads(each)["deleted"] for each in desk.connection.receive()] == [1]
+
+
+def test_large_binary_answers_that_were_read_leave_room_for_json_on_their_connection():
+    """Both kinds of clients can be behind one proxy, and a client confirms nothing when it leaves."""
+    desk = Desk("binary", 300_000, NODE_FLOOR_BYTES)
+    desk.reads = True
+    assert desk.served(20) == 20
+    desk.cluster.client(desk.leader).call(protocol.WRITE, [protocol.put_body(0, 0, 0, b"k", b"v" * 5000)])
+    desk.way = "json"
+    assert desk.served(10) == 10
