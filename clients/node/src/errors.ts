@@ -27,7 +27,7 @@ export type ErrorCode =
   | "upgrade_needed"
   | "wrong_cluster";
 
-export const IN_DOUBT = " (keys may have changed)";
+export const IN_DOUBT = " (a write may have been applied)";
 
 export class AssentError extends Error {
   override readonly name = "AssentError";

@@ -37,7 +37,7 @@ export interface WriteOptions extends CallOptions {
 export interface PutOptions extends WriteOptions {
   /** The key ends with this lease. A string is the `lease` of a record. */
   lease?: Lease | string | null | undefined;
-  /** The key ends after this many whole seconds. */
+  /** The key ends after this many whole seconds, but no sooner than after 2. */
   ttlSeconds?: number | undefined;
 }
 
@@ -47,7 +47,7 @@ export interface WatchOptions<Bytes extends boolean> extends AbortOptions, Bytes
 }
 
 export interface LeaseOptions extends CallOptions {
-  /** Whole seconds that the lease outlives its last renewal. Default: 10. */
+  /** Whole seconds that the lease outlives its last renewal; 1 counts as 2. Default: 10. */
   ttlSeconds?: number | undefined;
 }
 

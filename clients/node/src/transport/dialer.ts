@@ -104,7 +104,7 @@ export class Dialer {
 
   #refusal(): AssentError {
     const advice = this.keys
-      ? `refuses ${this.keys.path}. Name a client port and a current key file, or none if it is not encrypted`
+      ? `refuses ${this.keys.path}. Use a current key file, or none if the cluster is not encrypted, and a client port`
       : "refuses this client. Name a key file in ASSENT_KEYS or the option keys, and check that this is a client port";
     return new AssentError("keys_refused", `${this.endpoint} ${advice}`);
   }

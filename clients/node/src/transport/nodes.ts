@@ -41,7 +41,7 @@ export class Nodes {
     const tried = [...this.#byEndpoint].map(([name, { problem }]) => (problem ? `${name} (${problem.message})` : name));
     const advice = this.cluster
       ? "Check the nodes with `assent doctor`"
-      : "Start a cluster with `assent up`, or name yours in ASSENT_ENDPOINTS, and any key file in ASSENT_KEYS";
+      : "Start a cluster with `assent up`, or name yours in `endpoints` or ASSENT_ENDPOINTS, with any key file";
     return new AssentError("timeout", `no node serves at ${tried.join(", ")}. ${advice}`);
   }
 
