@@ -9,7 +9,9 @@ import sys
 
 import pytest
 
+from kvstore.client.engine import timeouts
 from tests.project.tree import ROOT
+from tests.simulator.digests import digest_of
 from tests.simulator.run import run_seed
 
 pytestmark = pytest.mark.full
@@ -51,3 +53,10 @@ def test_the_order_of_sets_and_hashes_does_not_matter() -> None:
         assert done.stdout.count(b"\n") > 500
         digests.add(hashlib.sha256(done.stdout).hexdigest())
     assert len(digests) == 1
+
+
+def test_a_changed_timeout_of_the_client_alters_the_digest_of_the_frames(monkeypatch) -> None:
+    before = digest_of(SEED, 1.0, "calm")
+    assert digest_of(SEED, 1.0, "calm") == before
+    monkeypatch.setattr(timeouts, "PROBE_TIMEOUT_MILLISECONDS", timeouts.PROBE_TIMEOUT_MILLISECONDS + 1)
+    assert digest_of(SEED, 1.0, "calm") != before
