@@ -10,6 +10,7 @@ import hashlib
 import os
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
+from multiprocessing import get_context
 from unittest.mock import patch
 
 from actors.memory_transport import MemoryFrame
@@ -51,7 +52,8 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=os.cpu_count() or 1, help="processes")
     arguments = parser.parse_args()
     seeds = range(arguments.first, arguments.first + arguments.seeds)
-    with ProcessPoolExecutor(arguments.workers) as pool:
+    os.environ["PYTHONHASHSEED"] = "0"  # some frames list a set, whose order differs between processes
+    with ProcessPoolExecutor(arguments.workers, mp_context=get_context("spawn")) as pool:
         digests = pool.map(partial(digest_of, seconds=arguments.seconds, shape=arguments.shape), seeds)
         for seed, digest in zip(seeds, digests):
             print(seed, digest, flush=True)
