@@ -10,7 +10,6 @@ import os
 import resource
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -25,6 +24,7 @@ from tests.harness.process_cluster import ROOT, ProcessCluster
 VALUE = b"x" * 20_000
 # One more segment counts as 32 MiB, and snapshots are small here; so a quota in which a log has some room is:
 QUOTA_BYTES = 40 << 20
+FILE_BYTES = (1 << 20) + 100_000
 
 
 class SmallDisks(ProcessCluster):
@@ -147,11 +147,6 @@ def test_a_disk_that_is_full_altogether_loses_nothing_and_the_others_go_on(tmp_p
         assert kept == set(done[:10])
 
 
-def limited(size_bytes: int) -> Callable[[], None]:
-    """No file may be larger; what goes beyond fails with EFBIG, for SIGXFSZ is ignored by Python."""
-    return lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, size_bytes))
-
-
 def test_a_write_that_fails_ends_the_process_and_nothing_is_acknowledged_after_it(tmp_path: Path) -> None:
     peer, endpoint, watch = (f"tcp://127.0.0.1:{port}" for port in free_ports(3))
     words = ["--name", "n1", "--data-dir", str(tmp_path / "n1"), "--cluster", f"n1={peer}"]
@@ -159,20 +154,21 @@ def test_a_write_that_fails_ends_the_process_and_nothing_is_acknowledged_after_i
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ASSENT_")}
     environment["PYTHONPATH"] = str(ROOT)
 
-    def start(limit: Callable[[], None] | None) -> subprocess.Popen[bytes]:
+    def start() -> subprocess.Popen[bytes]:
         with (tmp_path / "log").open("ab") as log:
-            return subprocess.Popen(command, cwd=ROOT, env=environment, preexec_fn=limit, stderr=log)
+            return subprocess.Popen(command, cwd=ROOT, env=environment, stderr=log)
 
-    acknowledged, unknown = [], []
-    node = start(limited((1 << 20) + 100_000))
+    acknowledged, unknown = ["/first"], []
+    node = start()
     try:
         with Client([endpoint], timeout_seconds=20) as client:
-            calls = 0
-            while node.poll() is None and calls < 400:
-                key = f"/{calls}"
-                calls += 1
+            client.put("/first", VALUE)
+            # Only now, or the node could end at its reserve before it has served. A write beyond this size
+            # fails with EFBIG, because Python ignores SIGXFSZ.
+            resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (FILE_BYTES, FILE_BYTES))
+            for key in map("/{}".format, range(400)):
                 try:
-                    client.put(key, VALUE, timeout_seconds=20 if calls == 1 else 3)
+                    client.put(key, VALUE, timeout_seconds=3)
                     acknowledged.append(key)
                 except (MaybeApplied, NotApplied):
                     unknown.append(key)
@@ -180,11 +176,11 @@ def test_a_write_that_fails_ends_the_process_and_nothing_is_acknowledged_after_i
         assert node.wait(10) == exit_codes.DISK_FAILED
         said = (tmp_path / "log").read_text()
         assert "File too large" in said and "pwrite" in said
-        assert acknowledged and len(unknown) == 1
+        assert len(unknown) == 1
     finally:
         node.kill()
         node.wait(10)
-    node = start(None)
+    node = start()
     try:
         with Client([endpoint], timeout_seconds=20) as client:
             kept = {item.key.decode() for item in client.prefix("/").items}
