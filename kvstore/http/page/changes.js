@@ -104,9 +104,9 @@ function routineView({ path, filter }, hidden) {
 }
 
 function reach({ floor, floor_time }) {
-  if (floor <= 1) return "The history is complete.";
+  if (floor <= 1) return "The cluster has kept its whole history.";
   const time = floor_time ? ` (${dated(floor_time)})` : "";
-  return `The history is complete after revision ${floor}${time}. Of the time before, only some changes are known.`;
+  return `The cluster has kept its whole history after revision ${floor}${time}. Of the time before, only some changes are known.`;
 }
 
 function row(path, entry, isNewest) {

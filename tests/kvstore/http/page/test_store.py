@@ -110,7 +110,7 @@ def test_a_deletion_names_its_author_and_leads_to_the_tree_before_it(page):
 def test_only_the_changes_of_the_root_say_that_they_leave_out_keys_without_a_slash(page):
     for address, is_said in ("#changes/", True), ("#changes/shop", False):
         shown = page(address)
-        shown.wait_for("document.body.innerText.includes('The history is complete')")
+        shown.wait_for("document.body.innerText.includes('has kept its whole history')")
         assert ("assent log --prefix ''" in text_of(shown, "body")) == is_said
 
 
