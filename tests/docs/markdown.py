@@ -48,7 +48,8 @@ def table(path: Path, first_column: str) -> str:
 
 
 def anchors(page: Path) -> set[str]:
-    """Headings as GitHub names them in links."""
+    """Headings as GitHub names them in links, and the anchors that renamed headings have kept."""
     text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE | re.DOTALL)
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    kept = set(re.findall(r'<a id="([\w-]+)">', text))
+    return kept | {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
