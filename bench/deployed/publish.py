@@ -18,7 +18,7 @@ from typing import Final
 from bench.deployed.programs import ROOT
 from bench.deployed.results import PUBLISHED, Part, read_parts, write_parts
 from bench.deployed.rows import FLEET_ROWS, ROWS
-from bench.deployed.tables import fleet_headline, headline, table
+from bench.deployed.tables import headline, table
 
 PAGES: Final = (ROOT / "README.md", ROOT / "bench" / "README.md")
 MARKED: Final = re.compile(r"(<!-- figures: (\w+) -->\n).*?(<!-- end of figures -->)", re.DOTALL)
@@ -34,10 +34,8 @@ def with_figures(page: str, parts: dict[str, Part]) -> str:
         opening, name, closing = found.groups()
         if name == "headline":
             text = headline(parts)
-        elif name.removesuffix("_headline") not in parts:
+        elif name not in parts:
             return f"{opening}{closing}"
-        elif name == "fleet_headline":
-            text = fleet_headline(parts["fleet"])
         else:
             about = parts[name].circumstances
             said = "Measured in the same runs as the table above." if about == last_about else about

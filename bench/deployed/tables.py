@@ -7,7 +7,6 @@ from statistics import median
 from typing import Final
 
 from bench.deployed.results import Measured, Part
-from bench.deployed.rows import FLEETS
 from bench.deployed.trials import Figures
 
 TITLES: Final = {
@@ -28,6 +27,8 @@ _HEADLINE_ROWS: Final = (
     "get, 64 callers",
     "lock and unlock, 16 locks with 4 callers each",
 )
+_WATCHED_ROW: Final = "update with 6 watchers at 300/s"
+_IDLE_ROW: Final = "no client: MiB"
 _NONE: Final = "-"
 
 
@@ -49,34 +50,19 @@ def table(name: str, part: Part) -> str:
 
 
 def headline(parts: dict[str, Part]) -> str:
-    """Returns a few ratios to etcd of both kinds of client, side by side."""
+    """Returns a few ratios to etcd of both kinds of client, side by side, and the worst two."""
     proxy, own = ({row.name: _ratio(row) for row in parts[name].rows} for name in ("proxy", "own"))
     header = [
         f"throughput relative to {parts['proxy'].peer}",
         "with etcd's Go client",
         "with Assent's client",
     ]
-    return _markdown(header, ((name, proxy[name], own[name]) for name in _HEADLINE_ROWS))
-
-
-def fleet_headline(part: Part) -> str:
-    """Returns the ratios to etcd that have a goal, of both fleets side by side, and any harm."""
-    phases: dict[str, list[str]] = {}
-    for row in part.rows:
-        if row.goal is not None:
-            phases.setdefault(row.name.partition(": ")[2], []).append(_ratio(row))
-    header = [
-        f"processor time relative to {part.peer}",
-        f"{FLEETS['etcd']} programs with etcd's Go client",
-        f"{FLEETS['own']} with Assent's client",
-    ]
-    text = _markdown(header, ((phase, *ratios) for phase, ratios in phases.items()))
-    for row in part.rows:
-        if row.harm("ours") or row.harm("base"):
-            ours, etcd = row.harm("ours") or "no harm", row.harm("base") or "no harm"
-            counted = f"[Counted over all rounds](bench/README.md#a-fleet-of-programs) of *{row.name}*"
-            text += f"\n\n{counted}, Assent had “{ours}”, and etcd “{etcd}”."
-    return text
+    rates = _markdown(header, ((name, proxy[name], own[name]) for name in _HEADLINE_ROWS))
+    ratios = {row.name: row.ratio for name in ("proxy", "idle") for row in parts[name].rows}
+    return (
+        f"{rates}\n\nAt worst, a watched update through the etcd proxy has {ratios[_WATCHED_ROW]:.2f} times "
+        f"etcd's latency, and an idle cluster takes {ratios[_IDLE_ROW]:.2f} times its memory."
+    )
 
 
 def _markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

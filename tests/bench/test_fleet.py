@@ -85,15 +85,17 @@ def test_three_whole_rounds_are_published():
     assert publish.objections(part(measured(FLEET_ROWS))) == []
     assert publish.objections(part(measured(FLEET_ROWS, rounds=2)))
     assert publish.objections(part(measured(fleet_rows("etcd", 20))))
-    page = "<!-- figures: fleet_headline -->\n<!-- end of figures -->"
+    page = "<!-- figures: fleet -->\n<!-- end of figures -->"
     assert publish.with_figures(page, {}) == page
-    assert publish.with_figures(page, part(measured(FLEET_ROWS))).count("0.50 (0.50 to 0.50)") == 6
+    assert publish.with_figures(page, part(measured(FLEET_ROWS))).count("0.50 (0.50 to 0.50)") == len(
+        FLEET_ROWS
+    )
 
 
-def test_the_headline_names_the_harm_beside_the_ratios():
+def test_the_table_names_the_harm_beside_the_ratios():
     rows = measured(FLEET_ROWS)
     rows[0].ours[1].harm = {"leases lost": 7}
-    page = "<!-- figures: fleet_headline -->\n<!-- end of figures -->"
+    page = "<!-- figures: fleet -->\n<!-- end of figures -->"
     assert "leases lost: 7" in publish.with_figures(page, {"fleet": Part("etcd 1", "", rows, began_at=[0])})
 
 

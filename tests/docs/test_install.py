@@ -1,4 +1,4 @@
-"""The README's commands that install Assent from a clone, with the pip that comes with this Python."""
+"""The tutorial's commands that install Assent from a clone, with the pip that comes with this Python."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.markdown import blocks
-from tests.docs.tour import README
+from tests.docs.markdown import ROOT, blocks
 
 # Tests use no package index. So the clone builds itself, and has only the metadata of Assent.
 PROJECT = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
@@ -34,7 +33,9 @@ def test_the_install_line_works_as_written(tmp_path: Path) -> None:
     (clone / "pyproject.toml").write_text(PROJECT)
     (clone / "backend.py").write_text(BACKEND)
     environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PIP_NO_INDEX": "1"}
-    [commands] = [block.text for block in blocks(README) if "pip install" in block.text]
+    [commands] = [
+        block.text for block in blocks(ROOT / "docs" / "tutorial.md") if "pip install" in block.text
+    ]
     script = commands.partition("assent up")[0]
     ended = subprocess.run(
         ["sh", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300

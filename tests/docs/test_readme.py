@@ -22,6 +22,7 @@ from tests.docs.tour import (
     TOUR,
     check_tour,
     environment,
+    steps,
     undocumented,
 )
 from tests.harness.process_cluster import ProcessCluster
@@ -61,9 +62,41 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     assert (done.stdout, done.stderr) == ("b'60'\n", "")
 
 
+@pytest.mark.full
+def test_the_first_steps_also_work_a_second_time(cluster: ProcessCluster) -> None:
+    script = "\n".join([step.command for step in steps([README])] * 2 + ["assent get /app/timeout"])
+    done = subprocess.run(
+        ["bash", "-ec", script],
+        capture_output=True,
+        text=True,
+        env=environment(cluster),
+        timeout=COMMAND_SECONDS,
+    )
+    assert done.stdout.endswith("done: 1 key in revision 7\n30\n"), done.stderr
+
+
+def test_the_readme_is_short() -> None:
+    assert len(README.read_text(encoding="utf-8").split()) <= 1000
+
+
+@pytest.mark.full
+def test_the_counter_outlives_its_process(tmp_path: Path) -> None:
+    [example] = [text for text in python_blocks() if "replicate(" in text]
+    command = [sys.executable, "-c", example.replace(":7501", f":{free_ports(1)[0]}")]
+    for count in (b"1\n", b"2\n"):
+        done = subprocess.run(
+            command, capture_output=True, cwd=tmp_path, env={"PYTHONPATH": str(ROOT)}, timeout=COMMAND_SECONDS
+        )
+        assert (done.stdout, done.stderr) == (count, b"")
+
+
+def library_guide_example() -> str:
+    return next(block.text for block in blocks(ROOT / "docs" / "library.md") if block.info == "python")
+
+
 @pytest.mark.smoke
 def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) -> None:
-    [example] = [text for text in python_blocks() if "replicate(" in text]
+    example = library_guide_example()
     ports = iter(free_ports(3))
     example = re.sub(r":750\d", lambda _: f":{next(ports)}", example)
     with ExitStack() as stack:
@@ -81,18 +114,18 @@ def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) 
             replicas.append(stack.enter_context(replica))
             stack.callback(replica.kill)
         for count, replica in enumerate(replicas, 1):
-            replica.stdin.write(b"\n")
+            replica.stdin.write(b"tea\n")
             assert replica.stdout.readline() == b"%d\n" % count
 
 
 @pytest.mark.full
 def test_the_library_example_says_in_one_line_that_it_cannot_count_alone(tmp_path: Path) -> None:
-    [example] = [text for text in python_blocks() if "replicate(" in text]
+    example = library_guide_example()
     ports = iter(free_ports(3))
     command = [sys.executable, "-c", re.sub(r":750\d", lambda _: f":{next(ports)}", example), "n1"]
     done = subprocess.run(
         command,
-        input=b"\n",
+        input=b"tea\n",
         capture_output=True,
         cwd=tmp_path,
         env={"PYTHONPATH": str(ROOT)},

@@ -23,6 +23,7 @@ from tests.kvstore.client.fake_server import FakeCluster
 
 # For words in capitals that the command itself would refuse.
 PLACEHOLDERS = {"REV": "3", "ENDPOINT": "tcp://10.0.0.4:7101"}
+SUBSTITUTION = re.compile(r"\$\(((?:date|assent log) [^)]*)\)")  # these give a number
 # Examples are typed at this moment, in UTC. Each time of the day is then in the future, and is refused.
 JUST_AFTER_MIDNIGHT = datetime(2030, 1, 15, 0, 0, 30, tzinfo=UTC)
 
@@ -41,7 +42,9 @@ def typed() -> Iterator[Any]:
 
 def calls_in(line: str) -> Iterator[list[str]]:
     """The arguments of each `assent` that a shell or another program would start."""
-    shell = shlex.shlex(line.replace("$(date +%s)", "1800000000"), posix=True, punctuation_chars=True)
+    for inner in SUBSTITUTION.findall(line):
+        yield from calls_in(inner)
+    shell = shlex.shlex(SUBSTITUTION.sub("1800000000", line), posix=True, punctuation_chars=True)
     shell.whitespace_split = True
     for _, command in itertools.groupby(shell, lambda word: word[:1] in (";", "|", "&", "<", ">")):
         words = list(command)

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/node.md with the packed file, from JavaScript and from strict TypeScript.
+"""Runs the examples of the guide and the README with the packed file, as JavaScript and strict TypeScript.
 
 The comment behind a `console.log` is what it must print.
 """
@@ -25,10 +25,11 @@ def install(packed, folder, root=ROOT):
     locked = json.loads((root / NODE / "package-lock.json").read_text())["packages"]
     tools = [f"{name}@{locked[f'node_modules/{name}']['version']}" for name in ("typescript", "@types/node")]
     package.install(folder, packed, *tools)
-    for block in blocks(root / "docs" / "node.md"):
+    in_readme = [block for block in blocks(root / "README.md") if block.info == "js"]
+    for number, block in enumerate(blocks(root / "docs" / "node.md") + in_readme):
         if block.info == "js":
-            (folder / f"plain-{block.line}.mjs").write_text(block.text)
-            (folder / f"typed-{block.line}.mts").write_text(block.text)
+            (folder / f"plain-{number}.mjs").write_text(block.text)
+            (folder / f"typed-{number}.mts").write_text(block.text)
         elif block.info == "python":
             (folder / "discover.py").write_text(block.text)
     options = "--strict", "--module", "nodenext", "--target", "es2022", "--lib", "es2022", "--types", "node"
