@@ -148,7 +148,7 @@ def test_messages_that_are_lost_are_made_good(face, cluster, writer):
 
 def test_it_leaves_a_node_that_lags(face, cluster, writer, monkeypatch):
     """Such a node is alive and says so, but its watchers live in the past."""
-    monkeypatch.setattr("kvstore.client.engine.watches.DEAD_SECONDS", 3600.0)  # or the client itself leaves
+    monkeypatch.setattr("kvstore.client.engine.stream_health.DEAD_SECONDS", 3600.0)  # or the client leaves
     monkeypatch.setattr(cache, "CHECK_SECONDS", 0.05)
     client = face.client(endpoints=[cluster.endpoints[1], cluster.endpoints[0]])
     face.do(client.put, "/app/a", "1")  # from now on it also reads from the leader

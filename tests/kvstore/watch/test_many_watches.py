@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore.client.engine import watches
-from kvstore.client.engine.watch import Phase
+from kvstore.client.engine import history_requests, stream_health
+from kvstore.client.engine.watch import Phase, Watch
 from kvstore.protocol import WATCH_SILENCE_SECONDS
 from tests.kvstore.watch.watch_desk import WatchDesk
 
 
-def many(desk: WatchDesk, count: int) -> list[watches.Watch]:
+def many(desk: WatchDesk, count: int) -> list[Watch]:
     begun = [desk.watch(f"/{number}/") for number in range(count)]
     desk.run(0.5)
     assert {watch.phase for watch in begun} == {Phase.STREAMING}
@@ -19,7 +19,7 @@ def many(desk: WatchDesk, count: int) -> list[watches.Watch]:
 
 
 def test_only_some_watches_ask_for_the_history_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watches, "MAX_ASKED", 4)
+    monkeypatch.setattr(history_requests, "MAX_ASKED", 4)
     desk = WatchDesk()
     begun = many(desk, 10)
     desk.mute = set("abc")
@@ -57,7 +57,7 @@ def test_a_client_that_always_looks_late_leaves_a_silent_node() -> None:
 def test_a_stream_may_wait_behind_others_that_are_heard(
     monkeypatch: pytest.MonkeyPatch, others_are_heard: bool
 ) -> None:
-    monkeypatch.setattr(watches, "QUEUEING_SECONDS", 0.3)
+    monkeypatch.setattr(stream_health, "QUEUEING_SECONDS", 0.3)
     desk = WatchDesk()
     first, *_ = many(desk, 10)
     place = desk.place_of(first)

@@ -9,8 +9,9 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch
+from kvstore.client.engine.history_requests import LEADER_WAIT_SECONDS
 from kvstore.client.engine.watch import ClusterWatch
-from kvstore.client.engine.watches import LEADER_WAIT_SECONDS, MAX_BATCHES, Phase, Watch
+from kvstore.client.engine.watches import MAX_BATCHES, Phase, Watch
 from kvstore.protocol import STALE_READ
 from kvstore.protocol import watch as watch_frames
 from tests.harness.draws import draws

@@ -8,7 +8,8 @@ import pytest
 
 from kvstore import errors
 from kvstore.client import AsyncClient, Client
-from kvstore.client.engine.watches import MAX_BATCHES, POLLING_SECONDS, Phase, Watch
+from kvstore.client.engine.history_requests import POLLING_SECONDS
+from kvstore.client.engine.watches import MAX_BATCHES, Phase, Watch
 from kvstore.protocol import MAX_PUBLISHED_BYTES
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.watch.watch_desk import WatchDesk
