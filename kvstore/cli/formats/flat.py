@@ -75,6 +75,7 @@ _INI_COLOR = re.compile(r"[^=:;#]*[=:]\s*#(?=\S)")
 
 _IN_QUOTES = re.compile(r"""(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*')""", re.DOTALL)
 _QUOTED_PART = r"""(?:"(?:[^"\\]|\\.)*"|'[^']*')"""  # unlike in .env, single quotes have no escapes
+_QUOTED_WITHOUT_ESCAPES = r"""(?<!\\)(?:"[^"]*"|'[^']*')"""
 _COMMENTS = (
     "Use --comments strip if comments begin after a space, or --comments keep if all is part of the value"
 )
@@ -146,17 +147,18 @@ def _texts(table: dict[str, Tree], path: str, format_name: str) -> dict[str, str
 def _without_comment(text: str, signs: str, where: str) -> str:
     """Cuts a line at the first of `signs` that follows white space and is outside quotes.
 
-    A quote within a word may be an apostrophe. Raises TreeError if the result depends on that.
+    A quote within a word may be an apostrophe, and a backslash before a quote may end a path of Windows.
+    Raises TreeError if the result depends on that.
     """
     readings = set()
-    for opening in r"(?<!\\)", r"(?<![\\\w])":
-        found = re.finditer(rf"{opening}{_QUOTED_PART}|(\s[{signs}])", text)
+    for quoted in rf"(?<!\\){_QUOTED_PART}", rf"(?<![\\\w]){_QUOTED_PART}", _QUOTED_WITHOUT_ESCAPES:
+        found = re.finditer(rf"{quoted}|(\s[{signs}])", text)
         readings.add(next((text[: each.start()].rstrip() for each in found if each[1]), text))
     if len(readings) > 1:
         raise TreeError(
             where,
-            "is the quote within a word an apostrophe? Then put the comment on a line of its own. Otherwise "
-            "put the whole word in the quotes",
+            "a quote may be an apostrophe, or escaped by a backslash, so it is not clear where the comment "
+            "begins. Put it on a line of its own, or put the whole word in the quotes",
         )
     return readings.pop()
 

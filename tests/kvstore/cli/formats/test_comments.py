@@ -61,6 +61,12 @@ def test_an_apostrophe_is_not_guessed(name, text):
         parse(text, name, comments="strip")
 
 
+def test_a_backslash_before_a_quote_is_not_guessed():
+    with pytest.raises(TreeError, match="backslash"):
+        parse(r'dir="C:\data\" ; the "data" folder', "ini", comments="strip", quotes="keep")
+    assert parse(r'a="C:\data\" ; it', "ini", comments="strip", quotes="keep") == {"a": r'"C:\data\"'}
+
+
 @pytest.mark.parametrize("comments", ["strip", "keep"])
 def test_other_doubts_are_still_refused(comments):
     with pytest.raises(TreeError, match="--expand"):
