@@ -100,3 +100,12 @@ def test_the_campaign_service_runs_all_parts_and_fails_with_any(
     words = ["make", "-s", "-o", ".venv/.test", "campaign-service", "VENV=.venv", f"BIN={tmp_path}"]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True)
     assert "tests.lab.service" in done.stdout and done.returncode == code
+
+
+def test_each_night_has_new_seeds_for_the_campaigns_that_draw_none_themselves() -> None:
+    job = yaml.safe_load(source(Path(".github/workflows/nightly.yml")))["jobs"]["long"]
+    commands = job["strategy"]["matrix"]["command"]
+    with_seeds = re.findall(r"^## .*FIRST=1.*\n(?:##.*\n)*campaign-(\w+):", MAKEFILE, re.MULTILINE)
+    for name in set(with_seeds) - {"service"}:  # that one needs an idle machine
+        [command] = [each for each in commands if f"NAME={name} " in f"{each} "]
+        assert "FIRST=" in command and "GITHUB_RUN_NUMBER" in command
