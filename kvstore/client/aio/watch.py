@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from kvstore import errors
 from kvstore.client.arguments import Seconds, to_seconds
+from kvstore.client.engine.reasons import why_unserved
 from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log, log_callback
@@ -97,7 +98,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
                         await self._wait()
             except TimeoutError:
                 self.cancel()
-                raise self._client._engine.core.links.why_unserved() from None
+                raise why_unserved(self._client._engine.core.links) from None
         if watch.phase is Phase.ENDED and watch.error is not None and not watch.is_established:
             raise watch.error
         await self._pass_check()

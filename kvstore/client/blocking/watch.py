@@ -17,6 +17,7 @@ from kvstore import errors
 from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.blocking.waiting_threads import Waiter
 from kvstore.client.callbacks import not_awaited
+from kvstore.client.engine.reasons import why_unserved
 from kvstore.client.engine.watch import ClusterWatch, Phase, Watch
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log, log_callback
@@ -63,7 +64,7 @@ class _Following(OfOneProcess, ABC, Generic[Item]):
                 client._send(now)
             while not self._has_begun_or_ended():
                 if time.monotonic() >= deadline:
-                    raise client._engine.core.links.why_unserved()
+                    raise why_unserved(client._engine.core.links)
                 self._wait(deadline, self._has_begun_or_ended)
         except BaseException:
             self.cancel()

@@ -27,25 +27,14 @@ from kvstore.client.engine.former import FormerConnections
 from kvstore.client.engine.link import Link, LinkState
 from kvstore.client.engine.relayed_links import RelayedLinks
 from kvstore.client.errors import ClusterMismatch, KeyRefused
-from kvstore.client.ops.call import CHANGES, FOR_ANY_NODE, Call
+from kvstore.client.ops.call import FOR_ANY_NODE, Call
 from kvstore.client.ops.upgrades import why_too_old
 from kvstore.client.results import NodeStatus
-from kvstore.errors import (
-    AssentError,
-    DeadlineExceeded,
-    Expired,
-    NoLeader,
-    NotMember,
-    OutcomeUnknown,
-    Overloaded,
-    Throttled,
-    Unreachable,
-)
 from kvstore.protocol.channels import NODE_SCHEME, request_head
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint, with_scheme
 from kvstore.protocol.node_names import EXPECTED, is_name
-from kvstore.protocol_codes import CLIENTS, LIMIT_TEXT
+from kvstore.protocol_codes import CLIENTS
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
@@ -597,46 +586,6 @@ class Links:
         for link in self.all:
             if link.state is LinkState.CLOSED and now >= link.barred_until:
                 self.open(link, now)
-
-    def unreachable(self, *endpoints: str) -> Unreachable:
-        reason = self.local_error or self.why_unknown(endpoints)
-        if reason is None and self.key_file is not None and self.cluster_id is None:
-            reason = self.key_file.advice
-        return Unreachable(endpoints, reason)
-
-    def why_unserved(self, kind: int = protocol.STALE_READ) -> AssentError:
-        """Returns the error for a caller that waited for a node in vain."""
-        if self.local_error is not None:
-            return self.unreachable(*self.configured)
-        if self.first_ready() is None:
-            if any(link.state is LinkState.READY for link in self.all):
-                return NotMember("every node that answers is fenced, was removed, or waits to be added")
-            return self.rejection or self.unreachable(*self.configured)
-        if self.for_kind(kind) is None:
-            if self._mismatch is not None and self.leader_term == 0:
-                return ClusterMismatch(*self._mismatch)  # the node that answered first may be the wrong one
-            return NoLeader("nodes answer, but no leader could be reached before the deadline")
-        if kind in CHANGES:
-            return Expired("the deadline passed before the request was sent")
-        return DeadlineExceeded("no answer came before the deadline")
-
-    def why_expired(self, call: Call, *, was_in_flight: bool) -> AssentError:
-        """Returns the error of a call whose deadline has passed."""
-        if call.may_be_applied:
-            return OutcomeUnknown("the deadline passed before the outcome was known")
-        if call.refusal_code == protocol.OVERLOADED:
-            if call.refusal_text.startswith(LIMIT_TEXT):
-                return Throttled(call.refusal_text)
-            return Overloaded("the cluster had too much to do until the deadline passed")
-        if was_in_flight:
-            return DeadlineExceeded("no answer came before the deadline")
-        return self.why_unserved(call.kind)
-
-    def why_lost(self, call: Call, link: Link) -> AssentError:
-        """Returns the error of a pinned call whose connection ended before the answer."""
-        if call.may_be_applied:
-            return OutcomeUnknown(f"the connection to {link.endpoint} ended before the outcome was known")
-        return Unreachable((link.endpoint,))
 
     def refresh(self, now: float) -> None:
         """Probes the leader now and then, to learn of members that came or went."""

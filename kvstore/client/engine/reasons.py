@@ -1,0 +1,60 @@
+"""The errors that tell a caller why no answer came.
+
+May know: calls and links, and changes neither.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kvstore import errors, protocol
+from kvstore.client.engine.link import Link, LinkState
+from kvstore.client.ops.call import CHANGES, Call
+from kvstore.protocol_codes import LIMIT_TEXT
+
+if TYPE_CHECKING:
+    from kvstore.client.engine.links import Links
+
+
+def why_unreachable(links: Links, *endpoints: str) -> errors.Unreachable:
+    reason = links.local_error or links.why_unknown(endpoints)
+    if reason is None and links.key_file is not None and links.cluster_id is None:
+        reason = links.key_file.advice
+    return errors.Unreachable(endpoints, reason)
+
+
+def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.AssentError:
+    """Returns the error for a caller that waited for a node in vain."""
+    if links.local_error is not None:
+        return why_unreachable(links, *links.configured)
+    if links.first_ready() is None:
+        if any(link.state is LinkState.READY for link in links.all):
+            return errors.NotMember("every node that answers is fenced, was removed, or waits to be added")
+        return links.rejection or why_unreachable(links, *links.configured)
+    if links.for_kind(kind) is None:
+        if links.mismatch is not None and links.leader_term == 0:
+            return links.mismatch  # the node that answered first may be the wrong one
+        return errors.NoLeader("nodes answer, but no leader could be reached before the deadline")
+    if kind in CHANGES:
+        return errors.Expired("the deadline passed before the request was sent")
+    return errors.DeadlineExceeded("no answer came before the deadline")
+
+
+def why_expired(links: Links, call: Call, *, was_in_flight: bool) -> errors.AssentError:
+    """Returns the error of a call whose deadline has passed."""
+    if call.may_be_applied:
+        return errors.OutcomeUnknown("the deadline passed before the outcome was known")
+    if call.refusal_code == protocol.OVERLOADED:
+        if call.refusal_text.startswith(LIMIT_TEXT):
+            return errors.Throttled(call.refusal_text)
+        return errors.Overloaded("the cluster had too much to do until the deadline passed")
+    if was_in_flight:
+        return errors.DeadlineExceeded("no answer came before the deadline")
+    return why_unserved(links, call.kind)
+
+
+def why_lost(call: Call, link: Link) -> errors.AssentError:
+    """Returns the error of a pinned call whose connection ended before the answer."""
+    if call.may_be_applied:
+        return errors.OutcomeUnknown(f"the connection to {link.endpoint} ended before the outcome was known")
+    return errors.Unreachable((link.endpoint,))
