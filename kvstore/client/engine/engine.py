@@ -185,7 +185,7 @@ class Engine:
             self._adopt(call)
         for watch in self._stranded_watches:
             watches.adopt(watch, self.looked_at)
-        if core.links.search_at is None:
+        if core.links.search.due_at is None:
             core.start(self.looked_at)
         self._is_torn, self._stranded_calls, self._stranded_watches = False, {}, {}
 

@@ -1,11 +1,10 @@
-"""Links to the nodes, and the search for the leader among them.
+"""Links to the nodes, and which of them leads to the leader.
 
 May know: endpoints, answers to STATUS, time as it is passed in, and a Wire; nothing of sockets, sessions or
 what the calls say.
 
 - A node gets no call before it has named its cluster. It does so in its answer to a probe, which is a request
   for its STATUS.
-- While no leader is in reach, all known endpoints are tried, and probed again every few milliseconds.
 - A client connects to the leader only when a call needs it. Until then, a node that follows it answers reads.
 - A node that cannot be connected to is reached through another one: see `relayed_links.py`.
 - A connection that is given up for its silence may still answer: see `former.py`.
@@ -24,6 +23,7 @@ from kvstore.client.arguments import wrong
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.connection import Connection
 from kvstore.client.engine.former import FormerConnections
+from kvstore.client.engine.leader_search import LeaderSearch
 from kvstore.client.engine.link import Link, LinkState
 from kvstore.client.engine.relayed_links import RelayedLinks
 from kvstore.client.errors import ClusterMismatch, KeyRefused
@@ -95,9 +95,9 @@ class Links:
         self.why_unknown: Callable[[Sequence[str]], str | None] = lambda endpoints: None  # of their names
         self.key_file: EndpointsOfFile | None = None  # if the client has its endpoints from there
         self.program: Program | None = None  # as which this client introduces itself
-        self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
         self.extra_wait = timeouts.ExtraWait()
+        self.search = LeaderSearch(self)
         self.relayed = RelayedLinks(self)
         self.former = FormerConnections(self, wire)
         self._wire = wire
@@ -107,9 +107,6 @@ class Links:
         self._next_connection = 1
         self._next_request_id = 1
         self._near_due_at = 0.0  # when to ask the first endpoint again, if it does not serve
-        self._rotation = 0  # position of the link to probe next
-        self._search_began_at = 0.0
-        self._interval_seconds = timeouts.SEARCH_SECONDS
 
     def inherit(self, former: Links) -> None:
         """Takes the settings of the links that these replace, and the members that they knew."""
@@ -136,7 +133,7 @@ class Links:
         link = self.for_kind(kind)
         if link is None and kind == protocol.READ:
             # Any node may reach a leader of which this client has not heard.
-            is_overdue = self.search_seconds(now) > READ_ELSEWHERE_SECONDS
+            is_overdue = self.search.seconds(now) > READ_ELSEWHERE_SECONDS
             return self.first_ready() if is_overdue else None
         return link
 
@@ -398,7 +395,7 @@ class Links:
             )
             link.connection.spare(link.lag_seconds(now), now)
             if self.relayed.is_confined:
-                self.search_now(now)  # it may carry the relayed link to the leader
+                self.search.hurry(now)  # it may carry the relayed link to the leader
         if link.state is not LinkState.READY:
             self.last_greeting = object()
         link.state = LinkState.READY
@@ -500,78 +497,13 @@ class Links:
         if self.believed_leader is not None:
             self.follow(self.believed_leader, self.leader_term, now)
 
-    # -- the search ------------------------------------------------------------------------------------
+    # -- asking more nodes -----------------------------------------------------------------------------
 
-    def begin_search(self, now: float, *, after_seconds: float = 0.0) -> None:
-        """Begins to look for the leader, unless a search is under way."""
-        if self.search_at is None:
-            self._search_began_at = now
-            self._interval_seconds = timeouts.SEARCH_SECONDS
-            self.search_at = now + after_seconds
-
-    def search_now(self, now: float) -> None:
-        """Makes the next step of a search due now, because something changed."""
-        if self.search_at is not None:
-            self.search_at = min(self.search_at, now)
-
-    def search_step(self, now: float, *, is_awaited: bool) -> None:
-        """Does one step of the search: opens closed links, probes one node, and sets the time of the next
-        step."""
-        is_long = now - self._search_began_at > timeouts.SEARCH_IS_LONG_SECONDS
-        is_new = self._is_new()
-        if now - self._search_began_at < self.extra_wait.for_all():
-            pass  # the nodes may have answered, and this process did not read it yet
-        elif is_new:
-            if not self._is_received(now):  # otherwise the node runs and has much to do, as others may have
-                self._open_next(now)
-        elif not self._awaits_greeting() or now - self._search_began_at > timeouts.DEAD_SECONDS:
-            self.open_all(now)
-        count = len(self.all)
-        for step in range(count):
-            position = (self._rotation + step) % count
-            link = self.all[position]
-            if link.state is not LinkState.CLOSED and self.may_probe(link, now):
-                self.probe(link, now)
-                self._rotation = position + 1
-                break
-        if is_new or self._awaits_greeting():
-            self._interval_seconds = timeouts.NEXT_ENDPOINT_SECONDS
-        elif is_long:
-            is_urgent = is_awaited and self.believed_leader is None
-            limit_seconds = timeouts.MAX_SEARCH_SECONDS if is_urgent else timeouts.MAX_IDLE_SEARCH_SECONDS
-            self._interval_seconds = min(self._interval_seconds * 1.3, limit_seconds)
-        else:
-            self._interval_seconds = timeouts.SEARCH_SECONDS
-        seconds = min(self._interval_seconds, self.relayed.seek_leader(now))
-        self.search_at = now + seconds * self.rng.uniform(0.75, 1.25)
-
-    def _is_new(self) -> bool:
-        """Tells whether no node has answered or refused this client yet. The first one may only be busy."""
-        return self.cluster_id is None and not any(link.connection.refused for link in self.all)
-
-    def _is_received(self, now: float) -> bool:
-        """Tells whether a node has just accepted the connection, and has not answered yet."""
-        calm_seconds = timeouts.DEAD_SECONDS + self.extra_wait.for_all()
-        limit_seconds = timeouts.HASTY_GREETING_SECONDS if self.extra_wait.is_hasty else calm_seconds
-        return any(
-            link.connection.connected_at is not None and now - link.connection.connected_at < limit_seconds
-            for link in self.all
-            if link.state is LinkState.OPENING
-        )
-
-    def _open_next(self, now: float) -> None:
+    def open_next(self, now: float) -> None:
         """Opens the closed link that was not tried for the longest time."""
         closed = [link for link in self.all if link.state is LinkState.CLOSED and now >= link.barred_until]
         if closed:
             self.open(min(closed, key=lambda link: link.probed_at), now)
-
-    def _awaits_greeting(self) -> bool:
-        """Tells whether the leader is known but has not answered yet. It is busy with other new clients, and
-        thousands of clients probing all nodes would keep it busy."""
-        leader = self.believed_leader
-        return (
-            self.needs_leader and leader is not None and leader.node is None and not leader.connection.refused
-        )
 
     def learn_endpoints(self, now: float) -> None:
         """Adds links to the members that this client was not given, because its own nodes do not serve it."""
@@ -581,11 +513,25 @@ class Links:
                 self.find(endpoint)
 
     def open_all(self, now: float) -> None:
-        if self.search_at is not None and now - self._search_began_at > timeouts.LEARN_AFTER_SECONDS:
+        if self.search.seconds(now) > timeouts.LEARN_AFTER_SECONDS:
             self.learn_endpoints(now)
         for link in self.all:
             if link.state is LinkState.CLOSED and now >= link.barred_until:
                 self.open(link, now)
+
+    def ask_around(self, now: float, wait_seconds: float) -> None:
+        """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
+
+        Connects to one more, unless two can be asked: a third one would know no more.
+        """
+        if sum(1 for _ in self.ready()) < 2:
+            self.open_next(now)
+        self.probe_all(now, wait_seconds)
+
+    def probe_all(self, now: float, wait_seconds: float) -> None:
+        for link in self.all:
+            if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
+                self.probe(link, now)
 
     def refresh(self, now: float) -> None:
         """Probes the leader now and then, to learn of members that came or went."""
@@ -600,16 +546,6 @@ class Links:
                 self.open(first, now)
             elif self.may_probe(first, now):
                 self.probe(first, now)
-
-    def search_seconds(self, now: float) -> float:
-        return now - self._search_began_at if self.search_at is not None else 0.0
-
-    def end_search(self) -> None:
-        """Ends the search, because the leader was found. Links that are not connected yet are closed."""
-        self.search_at = None
-        for link in self.all:
-            if link.is_connecting and not link.waiting:
-                self.close(link)
 
     # -- links that are connected but useless ----------------------------------------------------------
 
@@ -682,17 +618,3 @@ class Links:
         link.silence_factor = min(2 * silence_factor, timeouts.MAX_SILENCE_FACTOR)
         link.silence_factor_until = now + timeouts.SILENCE_FACTOR_SECONDS
         return Verdict.DROP
-
-    def ask_around(self, now: float, wait_seconds: float) -> None:
-        """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
-
-        Connects to one more, unless two can be asked: a third one would know no more.
-        """
-        if sum(1 for _ in self.ready()) < 2:
-            self._open_next(now)
-        self.probe_all(now, wait_seconds)
-
-    def probe_all(self, now: float, wait_seconds: float) -> None:
-        for link in self.all:
-            if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
-                self.probe(link, now)

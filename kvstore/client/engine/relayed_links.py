@@ -191,14 +191,14 @@ class RelayedLinks:
         """Yields the links that may be to a load balancer, and have been of no use to this search. With each
         comes whether its connection may only be slow, which counts once in a search."""
         links = self._links
-        is_long = links.search_seconds(now) >= timeouts.SILENT_SECONDS + links.extra_wait.for_all()
+        is_long = links.search.seconds(now) >= timeouts.SILENT_SECONDS + links.extra_wait.for_all()
         for link in links.all[: len(links.configured)]:
             if link.state is LinkState.READY:
                 is_silent = len(link.connection.open_probes) > 2  # for about a second
                 is_old = now - link.connection.opened_at >= timeouts.SILENT_SECONDS
                 spared_seconds = now - link.connection.spared_until  # since its extra time has ended
                 if (is_long or is_silent) and is_old and spared_seconds >= 0 and self.may_redial(link):
-                    yield link, is_silent and spared_seconds > links.search_seconds(now)
+                    yield link, is_silent and spared_seconds > links.search.seconds(now)
             elif is_long and self.gives_up_opening(link, now):
                 yield link, True
         for link in links.all:
