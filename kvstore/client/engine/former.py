@@ -64,8 +64,8 @@ class FormerConnections:
         if connection.relay_link is not None:
             connection.relay_link.connection.channels.add(number)
         if state is LinkState.READY:
-            connection.spare(now - link.heard_at, now)
-        link.heard_at = now  # as on a new connection: the silence has doubled the link's limit already
+            connection.spare(now - link.health.heard_at, now)
+        link.health.heard_at = now  # as on a new connection: the silence has doubled the link's limit already
         self._links.counters["connections_restored"] += 1
         takes_calls = state is LinkState.READY and self._links.believed_leader in (None, link)
         for request_id, serial, call in calls:

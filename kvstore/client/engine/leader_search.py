@@ -75,7 +75,7 @@ class LeaderSearch:
         for step in range(count):
             position = (self._rotation + step) % count
             link = self._links.all[position]
-            if link.state is not LinkState.CLOSED and self._links.may_probe(link, now):
+            if link.state is not LinkState.CLOSED and link.may_probe(now):
                 self._links.probe(link, now)
                 self._rotation = position + 1
                 break

@@ -15,7 +15,6 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from enum import Enum
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvstore import protocol
@@ -25,6 +24,7 @@ from kvstore.client.engine.connection import Connection
 from kvstore.client.engine.former import FormerConnections
 from kvstore.client.engine.leader_search import LeaderSearch
 from kvstore.client.engine.link import Link, LinkState
+from kvstore.client.engine.link_health import Verdict
 from kvstore.client.engine.relayed_links import RelayedLinks
 from kvstore.client.errors import ClusterMismatch, KeyRefused
 from kvstore.client.ops.call import FOR_ANY_NODE, Call
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
     from kvstore.client.engine.endpoints import EndpointsOfFile
 
-__all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Verdict", "Wire"]
+__all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Wire"]
 
 MAX_LINKS: Final = 32  # without relayed links
 READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
@@ -60,12 +60,6 @@ class Wire(Protocol):
     def send(self, connection: int, frame: bytes) -> bool:
         """Returns False, and sends nothing, if the connection takes nothing now."""
         ...
-
-
-class Verdict(Enum):
-    KEEP = "keep"
-    RECLAIM = "reclaim"  # send its pending calls elsewhere
-    DROP = "drop"  # do so, and close the connection as well
 
 
 class Links:
@@ -297,11 +291,11 @@ class Links:
             self._wire.open(number, link.endpoint)
         else:
             link.connection.pass_through(relay_link, request_head(number, link.node or ""))
-            link.heard_at = now
+            link.health.heard_at = now
         self.probe(link, now)
 
     def on_connected(self, link: Link, now: float) -> None:
-        link.connection.connected_at = link.heard_at = now
+        link.connection.connected_at = link.health.heard_at = now
         link.key_refusal = None
         if not link.connection.open_probes and link.state is LinkState.OPENING:
             self.probe(link, now)  # the wire took none before: it did not know the host's address
@@ -341,33 +335,9 @@ class Links:
             link.connection.add_probe(request_id, now)
             link.probed_at = now
 
-    def note_probe_answered(self, link: Link, request_id: int, now: float) -> None:
-        connection = link.connection
-        link.answered_probe_at = max(connection.open_probes[request_id], connection.connected_at or 0.0)
-        link.distance_seconds = min(link.distance_seconds, now - link.answered_probe_at)
-        link.note_lag(self.extra_wait.waited_seconds(link.answered_probe_at, now), now)
-        connection.end_probes(0, request_id + 1)  # an older answer would be out of date
-
     def tell(self, link: Link, body: bytes) -> bool:
         """Sends a request of kind CLIENTS that gets no answer. Returns whether it has left."""
         return self.send(link, protocol.encode_request(CLIENTS, self.take_request_ids(1), 0, [body]))
-
-    def may_probe(self, link: Link, now: float) -> bool:
-        """A node that has fallen behind is probed less often: the probes of a crowd are much of its work."""
-        pause_seconds = min(
-            timeouts.CROWD_FACTOR * link.backlog_seconds(now), timeouts.MAX_LATE_PROBE_SECONDS
-        )
-        due_at = max(self._next_probe_at(link), link.probed_at + pause_seconds)
-        return link.connection.connected_at is not None and now >= due_at
-
-    def _next_probe_at(self, link: Link) -> float:
-        if not link.connection.open_probes:
-            return link.probed_at
-        first_seconds = (
-            timeouts.DEAD_SECONDS if link.state is LinkState.OPENING else timeouts.PROBE_LOST_SECONDS
-        )
-        doubled_seconds = first_seconds * 2 ** (len(link.connection.open_probes) - 1)
-        return link.probed_at + min(doubled_seconds, timeouts.MAX_PROBE_LOST_SECONDS)
 
     # -- what the nodes say ----------------------------------------------------------------------------
 
@@ -393,7 +363,7 @@ class Links:
             link.connection.greeting_seconds = min(
                 now - link.connection.connected_at, timeouts.MAX_DELAY_SECONDS
             )
-            link.connection.spare(link.lag_seconds(now), now)
+            link.connection.spare(link.health.lag_seconds(now), now)
             if self.relayed.is_confined:
                 self.search.hurry(now)  # it may carry the relayed link to the leader
         if link.state is not LinkState.READY:
@@ -432,8 +402,8 @@ class Links:
         leader = self.leader()
         if leader is None or leader.node != link.node or leader.is_relayed:
             return None
-        is_owing = leader.pending or leader.silent_seconds(now)
-        return None if is_owing and now - leader.heard_at > timeouts.RECLAIM_SECONDS else leader
+        is_owing = leader.pending or leader.health.silent_seconds(now)
+        return None if is_owing and now - leader.health.heard_at > timeouts.RECLAIM_SECONDS else leader
 
     def set_members(self, endpoints: Mapping[str, str]) -> None:
         """Takes the members that the leader names, and forgets all others. An endpoint is empty if the leader
@@ -530,13 +500,13 @@ class Links:
 
     def probe_all(self, now: float, wait_seconds: float) -> None:
         for link in self.all:
-            if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
+            if now - link.probed_at >= wait_seconds and link.may_probe(now):
                 self.probe(link, now)
 
     def refresh(self, now: float) -> None:
         """Probes the leader now and then, to learn of members that came or went."""
         link = self.for_reads()
-        if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and self.may_probe(link, now):
+        if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and link.may_probe(now):
             self.probe(link, now)
         self.relayed.try_direct(now)
         first = self.all[0]
@@ -544,7 +514,7 @@ class Links:
             self._near_due_at = now + timeouts.ASK_NEAR_SECONDS  # it may be back, or know the new leader
             if first.state is LinkState.CLOSED and now >= first.barred_until:
                 self.open(first, now)
-            elif self.may_probe(first, now):
+            elif first.may_probe(now):
                 self.probe(first, now)
 
     # -- links that are connected but useless ----------------------------------------------------------
@@ -566,55 +536,15 @@ class Links:
             return now
         if any(number in link.connection.reclaimed for number in link.pending):
             return now  # the connection was given up before, so later writes may wait in the queue
-        return now if now - link.heard_at > timeouts.RECLAIM_SECONDS else now + timeouts.RECLAIM_SECONDS
+        is_silent = now - link.health.heard_at > timeouts.RECLAIM_SECONDS
+        return now if is_silent else now + timeouts.RECLAIM_SECONDS
 
     def judge(self, link: Link, now: float) -> Verdict:
-        """Decides what to do with a link that owes answers. If one takes long, all nodes are probed."""
-        silence_factor = link.silence_factor if now < link.silence_factor_until else 1
-        if link.state is LinkState.OPENING:
-            # A node with thousands of new clients answers a second connection even later.
-            limit_seconds = (
-                timeouts.SILENT_SECONDS if link.waiting else silence_factor * timeouts.DEAD_SECONDS
-            )
-            if link.connection.connected_at is None or now - link.connection.connected_at <= limit_seconds:
-                return Verdict.KEEP
-            return self._drop_for_silence(link, silence_factor, now)
-        if link.state is LinkState.CLOSED:
-            return Verdict.KEEP
+        """Decides what to do with a link that owes answers, and changes nothing."""
+        if link.state is not LinkState.READY:
+            return link.health.judge_greeting(now)
         if link.reclaim_at is not None and now >= link.reclaim_at:
             return Verdict.RECLAIM
-        deadline = next(iter(link.pending.values())).deadline if link.pending else now
-        silent_seconds = link.silent_seconds(now)
-        others_answer = any(
-            other is not link and now - other.heard_at < timeouts.SILENT_SECONDS for other in self.ready()
-        )
-        is_worse = others_answer and link.connection.has_served and now >= link.busy_until
-        greeting_seconds = 0.0 if link.connection.has_served else link.connection.greeting_seconds
-        crowd_seconds = self.extra_wait.for_node(greeting_seconds, deadline, now)
-        limit_seconds = silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
-        if link.stays_late and (lag_seconds := link.lag_seconds(now)) > timeouts.SILENT_SECONDS:
-            limit_seconds = max(limit_seconds, timeouts.DEAD_SECONDS + lag_seconds)
-        if silent_seconds > limit_seconds + crowd_seconds:
-            return self._drop_for_silence(link, silence_factor, now)
-        if (
-            link.unserved_seconds(now)
-            > (timeouts.SLOW_SECONDS if link.connection.has_served else timeouts.SLOW_TO_NEW_CLIENTS_SECONDS)
-            + crowd_seconds
-        ):
-            self.connect_to_leader(now)  # a node that follows it may have much to apply yet
-            self.ask_around(
-                now,
-                timeouts.CHECK_SECONDS
-                if silent_seconds > timeouts.SLOW_SECONDS
-                else timeouts.SLOW_PROBE_SECONDS,
-            )
-            if self.prefers_near and self.leader() not in (None, link):
-                link.shunned_until = now + timeouts.SHUN_SECONDS
-                if now - link.served_at > timeouts.SLOW_SECONDS:
-                    return Verdict.RECLAIM
-        return Verdict.KEEP
-
-    def _drop_for_silence(self, link: Link, silence_factor: int, now: float) -> Verdict:
-        link.silence_factor = min(2 * silence_factor, timeouts.MAX_SILENCE_FACTOR)
-        link.silence_factor_until = now + timeouts.SILENCE_FACTOR_SECONDS
-        return Verdict.DROP
+        others = (other.health for other in self.ready() if other is not link)
+        others_answer = any(now - other.heard_at < timeouts.SILENT_SECONDS for other in others)
+        return link.health.judge_answers(now, self.extra_wait, others_answer=others_answer)

@@ -175,7 +175,7 @@ class RelayedLinks:
     def has_carried_answers(self, link: Link, now: float) -> bool:
         """Tells whether another node has lately served a call, such as a renewal, through this link."""
         carried = (each for each in self._by_node.values() if each.connection.relay_link is link)
-        return any(now - each.served_at < timeouts.BUSY_SECONDS for each in carried)
+        return any(now - each.health.served_at < timeouts.BUSY_SECONDS for each in carried)
 
     def _is_nobody_reached(self) -> bool:
         """Tells whether all of the client's endpoints were tried, and no node has ever accepted it."""

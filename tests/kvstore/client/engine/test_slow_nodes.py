@@ -134,7 +134,7 @@ def test_an_answer_that_nobody_was_reading_does_not_make_its_node_slow():
     desk.core.links.probe(link, desk.now)
     desk.now += 4.0
     desk.greet("a")
-    assert link.lag_seconds(desk.now) == 0.0
+    assert link.health.lag_seconds(desk.now) == 0.0
 
 
 def stall(desk, seconds):
@@ -206,7 +206,7 @@ def test_one_stall_does_not_make_a_client_wait_longer_for_a_dead_connection():
 
 def test_one_stall_does_not_slow_the_search_for_a_leader():
     desk = stalled_once(0.9)
-    assert desk.core.links.may_probe(desk.core.links.all[0], desk.now)
+    assert desk.core.links.all[0].may_probe(desk.now)
 
 
 def test_a_quick_answer_ends_the_patience_with_a_connection_that_had_returned():
@@ -216,7 +216,7 @@ def test_a_quick_answer_ends_the_patience_with_a_connection_that_had_returned():
     desk.put()
     desk.flush()
     desk.reply(desk.take_one(), [OK, 4, None])
-    assert link.connection.spared_until < desk.now and link.lag_seconds(desk.now) == 0.0
+    assert link.connection.spared_until < desk.now and link.health.lag_seconds(desk.now) == 0.0
 
 
 def test_writes_keep_their_order_if_their_connection_returns_and_its_node_is_deposed():
@@ -324,7 +324,7 @@ def test_a_watch_connects_to_its_balancer_anew_if_the_node_answers_only_probes(i
 
 def test_a_link_counts_as_used_for_a_while_after_it_has_relayed_an_answer():
     desk, relay, relayed = relaying()
-    links, relayed.served_at = desk.core.links, desk.now
+    links, relayed.health.served_at = desk.core.links, desk.now
     assert links.relayed.has_carried_answers(relay, desk.now + BUSY_SECONDS / 2)
     assert not links.relayed.has_carried_answers(relay, desk.now + 2 * BUSY_SECONDS)
 
