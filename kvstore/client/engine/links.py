@@ -359,15 +359,8 @@ class Links:
             self._mismatch = link.endpoint, self.cluster_id, status.cluster_id
             link.barred_until = now + timeouts.BARRED_SECONDS
             return False
-        if link.state is LinkState.OPENING and link.connection.connected_at is not None:
-            link.connection.greeting_seconds = min(
-                now - link.connection.connected_at, timeouts.MAX_DELAY_SECONDS
-            )
-            link.connection.spare(link.health.lag_seconds(now), now)
-            if self.relayed.is_confined:
-                self.search.hurry(now)  # it may carry the relayed link to the leader
         if link.state is not LinkState.READY:
-            self.last_greeting = object()
+            self._on_greeting(link, now)
         link.state = LinkState.READY
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint
@@ -375,26 +368,30 @@ class Links:
         if not (link.connection.is_introduced or link.connection.too_old) and self.program is not None:
             link.connection.is_introduced = self.tell(link, encode_verb(INTRODUCE, self.program))
         link.leader_term = status.term if status.leader is not None else 0
-        if status.role == "leader" and status.term >= self.leader_term:
-            self.set_members(status.peers)
-        else:
-            self._add_members(status.peers)
-        self._foresee_members()
-        if self.key_file is not None:
-            members = filter(self.is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
-            self.key_file.learn([each.endpoint for each in self.ready()], list(members))
-        if status.role == "leader":
-            if status.term >= self.leader_term:
-                self.follow(self._twin(link, now) or link, status.term, now)
-        elif status.leader is not None:
-            is_news = status.term > self.leader_term
-            if is_news or (status.term == self.leader_term and self.leader() in (None, link)):
-                named = self._find_node(status.leader, status.leader_client)
-                if named is not None and named is not link:
-                    self.follow(named, status.term, now)
-        elif link is self.believed_leader and status.term >= self.leader_term:
-            self.forget_leader()
+        self._learn_members(status)
+        self._learn_leader(link, status, now)
         return True
+
+    def _on_greeting(self, link: Link, now: float) -> None:
+        self.last_greeting, connection = object(), link.connection
+        if connection.connected_at is not None:
+            connection.greeting_seconds = min(now - connection.connected_at, timeouts.MAX_DELAY_SECONDS)
+            connection.spare(link.health.lag_seconds(now), now)
+            if self.relayed.is_confined:
+                self.search.hurry(now)  # it may carry the relayed link to the leader
+
+    def _learn_leader(self, link: Link, status: NodeStatus, now: float) -> None:
+        if status.term < self.leader_term:
+            return
+        if status.role == "leader":
+            self.follow(self._twin(link, now) or link, status.term, now)
+        elif status.leader is None:
+            if link is self.believed_leader:
+                self.forget_leader()
+        elif status.term > self.leader_term or self.leader() in (None, link):
+            named = self._find_node(status.leader, status.leader_client)
+            if named is not None and named is not link:
+                self.follow(named, status.term, now)
 
     def _twin(self, link: Link, now: float) -> Link | None:
         """Returns the link to the leader if it leads to the same node as this one, by another endpoint, and
@@ -404,6 +401,16 @@ class Links:
             return None
         is_owing = leader.pending or leader.health.silent_seconds(now)
         return None if is_owing and now - leader.health.heard_at > timeouts.RECLAIM_SECONDS else leader
+
+    def _learn_members(self, status: NodeStatus) -> None:
+        if status.role == "leader" and status.term >= self.leader_term:
+            self.set_members(status.peers)
+        else:
+            self._add_members(status.peers)
+        self._foresee_members()
+        if self.key_file is not None:
+            members = filter(self.is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
+            self.key_file.learn([each.endpoint for each in self.ready()], list(members))
 
     def set_members(self, endpoints: Mapping[str, str]) -> None:
         """Takes the members that the leader names, and forgets all others. An endpoint is empty if the leader
