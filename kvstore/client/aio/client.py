@@ -440,7 +440,7 @@ class AsyncClient(AsyncRequester):
             if call is not None:
                 asked = [self._ask(last, CLOSE_SECONDS) for last in (*last_calls, call)]
                 answers = asyncio.gather(*asked, return_exceptions=True)
-                if self._engine.core.is_far:
+                if self._engine.core.opener.is_far:
                     self._engine.send(time.monotonic())
                 else:
                     await answers

@@ -466,7 +466,7 @@ class Client(Requester, SharedMethods):
         if call is not None:
             with suppress(errors.AssentError):
                 for _, waiter in [self._begin(last, CLOSE_SECONDS) for last in (*last_calls, call)]:
-                    if not self._engine.core.is_far:
+                    if not self._engine.core.opener.is_far:
                         self._wait(waiter)
         self._end_of_housekeeping.set()
         with self._lock:

@@ -140,7 +140,7 @@ class Engine:
         if self._is_torn:
             self.mend()
         self._is_closed = True
-        if self.core.is_far:  # nobody waited for answers, so the last calls may not have left yet
+        if self.core.opener.is_far:  # nobody waited for answers, so the last calls may not have left yet
             self.connections.linger_seconds = LINGER_SECONDS
         self.watches.close(ClientClosed())
         self.core.close()

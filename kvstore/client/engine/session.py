@@ -15,7 +15,7 @@ WINDOW: Final = protocol.MAX_UNACKNOWLEDGED - 1
 
 
 class Session:
-    """Owned by the core, which has one at a time. It hands out sequences in order, and they are answered in
+    """Owned by the opener, which has one at a time. It hands out sequences in order, and they are answered in
     any order."""
 
     __slots__ = (

@@ -96,7 +96,7 @@ def test_an_outage_does_not_end_the_doubt(cluster, client):
 
 def test_the_end_of_the_session_settles_the_write(cluster, client, caplog):
     arrive = put_in_doubt(cluster, client)
-    cluster.expire_session(client._engine.core._session.session_id)
+    cluster.expire_session(client._engine.core.opener.session.session_id)
     assert client.get("/order") is None
     arrive()
     assert client.put("/next", "") and cluster.applied(b"/order") == 0

@@ -499,7 +499,7 @@ def test_a_distant_cluster_is_told_that_a_session_ends_and_nobody_waits(
     """Two round trips more for each command."""
     client = Client(cluster.endpoints)
     client.put("/a", "1")
-    client._engine.core.is_far = True
+    client._engine.core.opener.is_far = True
     cluster.mute("n1")
     monkeypatch.setattr(client, "_wait", lambda waiter: pytest.fail("it waits"))
     client.close()

@@ -7,8 +7,8 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import State
-from kvstore.client.engine.core import RESTED_SECONDS
 from kvstore.client.engine.session import WINDOW
+from kvstore.client.engine.session_opener import RESTED_SECONDS
 from kvstore.client.ops.call import Call
 from kvstore.protocol import OK
 from tests.kvstore.client.fake_wire import Desk, endpoint_of
@@ -439,4 +439,4 @@ def test_a_cluster_is_far_if_it_takes_long_to_open_a_session(seconds: float) -> 
     opening = desk.take_one()
     desk.pass_time(seconds)
     desk.reply(opening, [protocol.OK, 1, 7])
-    assert desk.core.is_far == (seconds > 0.1)
+    assert desk.core.opener.is_far == (seconds > 0.1)
