@@ -211,16 +211,16 @@ class Client:
     # -- reports of the wire ---------------------------------------------------------------------------
 
     def on_connected(self, connection: int) -> None:
-        self.core.on_connected(connection, self.now)
+        self.core.failover.on_connected(connection, self.now)
         self.turn()
 
     def on_refused(self, connection: int) -> None:
-        self.core.on_refused(connection, self.now)
+        self.core.failover.on_refused(connection, self.now)
         self.watches.on_lost(connection, self.now)
         self.turn()
 
     def on_lost(self, connection: int) -> None:
-        self.core.on_lost(connection, self.now)
+        self.core.failover.on_lost(connection, self.now)
         self.watches.on_lost(connection, self.now)
 
     def on_arrival(self) -> None:

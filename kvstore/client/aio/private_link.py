@@ -45,7 +45,7 @@ class PrivateLink:
 
     def _report_connected(self, connection: int) -> None:
         if connection in self.streams:
-            self._engine.core.on_connected(connection, monotonic())
+            self._engine.core.failover.on_connected(connection, monotonic())
             self._pump_soon()
 
     def send(self, connection: int, frame: bytes) -> bool:

@@ -186,7 +186,7 @@ class Engine:
         for watch in self._stranded_watches:
             watches.adopt(watch, self.looked_at)
         if core.links.search.due_at is None:
-            core.start(self.looked_at)
+            core.failover.start(self.looked_at)
         self._is_torn, self._stranded_calls, self._stranded_watches = False, {}, {}
 
     def _adopt(self, call: Call) -> None:
@@ -203,14 +203,14 @@ class Engine:
 
     def on_connected(self, connection: int) -> None:
         self.core.links.local_error = None
-        self.core.on_connected(connection, self.looked_at)
+        self.core.failover.on_connected(connection, self.looked_at)
 
     def on_refused(self, connection: int) -> None:
-        self.core.on_refused(connection, self.looked_at)
+        self.core.failover.on_refused(connection, self.looked_at)
         self.watches.on_lost(connection, self.looked_at)
 
     def on_key_refused(self, connection: int, refusal: Refusal) -> None:
-        self.core.on_key_refused(connection, refusal, self.looked_at)
+        self.core.failover.on_key_refused(connection, refusal, self.looked_at)
         self.watches.on_lost(connection, self.looked_at)
 
     def on_unusable(self, connection: int, reason: str) -> None:
@@ -218,7 +218,7 @@ class Engine:
         self.on_lost(connection)  # the core tries again after a moment
 
     def on_lost(self, connection: int) -> None:
-        self.core.on_lost(connection, self.looked_at)
+        self.core.failover.on_lost(connection, self.looked_at)
         self.watches.on_lost(connection, self.looked_at)
 
     def on_frame(self, connection: int, payload: bytes) -> None:

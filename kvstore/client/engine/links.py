@@ -536,16 +536,6 @@ class Links:
                 self.close(link)
             seen.add(link.node)
 
-    def reclaim_time(self, link: Link, now: float) -> float:
-        """Returns when the pending calls of a former leader go to the new one: at once if the former one is
-        silent. So they do from a relayed link to the same node, or later writes would overtake them."""
-        if link.is_relayed and self.believed_leader is not None and self.believed_leader.node == link.node:
-            return now
-        if any(number in link.connection.reclaimed for number in link.pending):
-            return now  # the connection was given up before, so later writes may wait in the queue
-        is_silent = now - link.health.heard_at > timeouts.RECLAIM_SECONDS
-        return now if is_silent else now + timeouts.RECLAIM_SECONDS
-
     def judge(self, link: Link, now: float) -> Verdict:
         """Decides what to do with a link that owes answers, and changes nothing."""
         if link.state is not LinkState.READY:

@@ -126,10 +126,10 @@ class Desk:
         return next((each for each, at in self.wire.endpoints.items() if at == wanted and each in used), 0)
 
     def connect(self, name: str) -> None:
-        self.core.on_connected(self.connection(name), self.now)
+        self.core.failover.on_connected(self.connection(name), self.now)
 
     def lose(self, name: str) -> None:
-        self.core.on_lost(self.connection(name), self.now)
+        self.core.failover.on_lost(self.connection(name), self.now)
         self.pass_time(0.0)
 
     def take(self, *kinds: int) -> list[Sent]:

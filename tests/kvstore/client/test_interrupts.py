@@ -81,7 +81,7 @@ def check_once_and_in_order(client, rounds):
         assert later.version == 1
         assert cut is None or (cut.version == 1 and cut.mod_revision < later.mod_revision), number
     core = client._engine.core
-    assert (core.outstanding, core._in_flight, core.opener.session.has_unanswered) == (0, 0, False)
+    assert (core.outstanding, core.in_flight, core.opener.session.has_unanswered) == (0, 0, False)
     assert client._driving is None and not client._driver.is_sleeping
 
 
@@ -103,7 +103,7 @@ def test_a_put_is_interrupted_at_each_line(client):
 @pytest.mark.full
 def test_the_first_put_of_a_client_is_interrupted_at_each_line(cluster, client):
     """It opens a connection and a session. Where libzmq's sockets are half made, they are left to Python."""
-    parts = "leader_search.py", "link.py", "link_health.py", "reasons.py", "session_opener.py"
+    parts = "failover.py", "leader_search.py", "link.py", "link_health.py", "reasons.py", "session_opener.py"
     interrupter = Interrupter("core.py", "links.py", "session.py", "engine.py", "waiting_threads.py", *parts)
     for number in interrupter.rounds():
         with Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as new:

@@ -119,7 +119,7 @@ def test_a_leader_that_was_no_member_when_it_was_asked_is_asked_again() -> None:
     say(desk)
     assert watch.subscriber is not None
     subscription, link = watch.subscriber.connection, watch.subscriber.link
-    desk.core.on_lost(link.connection.number, desk.now)
+    desk.core.failover.on_lost(link.connection.number, desk.now)
     desk.lose_subscriber(subscription)
     desk.run(3.0)
     assert watch.phase is Phase.STREAMING

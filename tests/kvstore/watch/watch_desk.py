@@ -162,7 +162,7 @@ class WatchDesk(Desk):
 
     def answer(self, sent: Sent) -> None:
         name = self.name_of(sent)
-        self.core.on_connected(sent.connection, self.now)
+        self.core.failover.on_connected(sent.connection, self.now)
         if sent.kind == protocol.STATUS:
             self.reply(sent, [protocol.OK, self.status(name)])
             return

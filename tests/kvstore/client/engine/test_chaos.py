@@ -86,12 +86,12 @@ class Chaos:
         if chance.random() < 0.01:
             desk.leader, desk.term = chance.choice(["a", "b", "c", None]), desk.term + 1
         if chance.random() < 0.01 and desk.wire.endpoints:
-            desk.core.on_lost(chance.choice(list(desk.wire.endpoints)), desk.now)
+            desk.core.failover.on_lost(chance.choice(list(desk.wire.endpoints)), desk.now)
         desk.pass_time(chance.uniform(0.0, 0.005))
         desk.flush()
         for sent in desk.take(STATUS, protocol.WRITE, protocol.READ):
             if sent.connection in desk.wire.endpoints and chance.random() > 0.05:
-                desk.core.on_connected(sent.connection, desk.now)
+                desk.core.failover.on_connected(sent.connection, desk.now)
                 self.receive(sent)
 
     def receive(self, sent: Sent) -> None:

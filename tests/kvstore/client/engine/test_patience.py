@@ -192,7 +192,7 @@ def test_a_silent_link_is_given_up_while_others_answer() -> None:
                 desk.connect(name)
         for probe in desk.take(STATUS):
             if probe.connection != old and probe.connection in desk.wire.endpoints:
-                desk.core.on_connected(probe.connection, desk.now)
+                desk.core.failover.on_connected(probe.connection, desk.now)
                 desk.reply(probe, [OK, desk.status(desk.name_of(probe))])
     assert desk.connection("a") not in (0, old)
     again = desk.take_one()
@@ -222,7 +222,7 @@ def test_a_busy_leader_is_waited_for_longer() -> None:
                 desk.connect(name)
         for probe in desk.take(STATUS):
             if probe.connection != old and probe.connection in desk.wire.endpoints:
-                desk.core.on_connected(probe.connection, desk.now)
+                desk.core.failover.on_connected(probe.connection, desk.now)
                 desk.reply(probe, [OK, desk.status(desk.name_of(probe))])
     assert DEAD_SECONDS <= silent_seconds < DEAD_SECONDS + 0.5
 

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.parametrize("greeting_seconds", [0.0, 0.3, 0.6, 1.0, 1.
 
 def greeted_after(seconds):
     desk = Desk("a")
-    desk.core.start(desk.now)
+    desk.core.failover.start(desk.now)
     desk.connect("a")
     desk.now += seconds
     desk.greet("a", watch_id=7, peers={"b": endpoint_of("b")})

@@ -87,7 +87,7 @@ def test_a_handshake_counts_however_often_it_was_begun_anew():
     first = desk.connection("a")
     desk.pass_time(15.0)
     assert desk.core.counters["redials"] == 3 and len(desk.wire.endpoints) == 2
-    desk.core.on_connected(first, desk.now)
+    desk.core.failover.on_connected(first, desk.now)
     desk.greet("a")
     assert desk.take_one().connection == first
     assert list(desk.wire.endpoints) == [first]
@@ -242,7 +242,7 @@ def relaying():
     desk = Desk("b")
     desk.wire.send = lambda connection, frame: True  # the desk cannot read the frames of channels
     links = desk.core.links
-    desk.core.start(desk.now)
+    desk.core.failover.start(desk.now)
     desk.connect("b")
     [relay] = links.all
     desk.receive(
