@@ -27,10 +27,10 @@ class LinkHealth:
 
     def __init__(self, link: Link) -> None:
         self._link = link
-        self.heard_at = 0.0
+        self.heard_at = 0.0  # when its node last sent anything
         self.served_at = 0.0  # when it last answered a call
         self._busy_until = float("-inf")
-        self._silence_factor = 1  # it may be silent for longer by this factor, until the time below
+        self._silence_factor = 1  # for a while after a drop, it may be silent for longer by this factor
         self._silence_factor_until = float("-inf")
         self.answered_probe_at = float("-inf")  # when the last probe was sent that has its answer
         self.lag_noted_at = float("-inf")  # when that answer came
@@ -53,8 +53,9 @@ class LinkHealth:
         crowd_seconds = extra_wait.for_node(greeting_seconds, deadline, now)
         if self.silent_seconds(now) > self._silence_limit_seconds(now, others_answer) + crowd_seconds:
             return Verdict.DROP
+        unserved_since = min(self._pending_since(), connection.unserved_since, now)  # expired calls count
         seconds = timeouts.SLOW_SECONDS if connection.has_served else timeouts.SLOW_TO_NEW_CLIENTS_SECONDS
-        return Verdict.SLOW if self._unserved_seconds(now) > seconds + crowd_seconds else Verdict.KEEP
+        return Verdict.SLOW if now - unserved_since > seconds + crowd_seconds else Verdict.KEEP
 
     def _silence_limit_seconds(self, now: float, others_answer: bool) -> float:
         is_worse = others_answer and self._link.connection.has_served and now >= self._busy_until
@@ -115,10 +116,6 @@ class LinkHealth:
     def note_reclaimed(self) -> None:
         """The node's silence goes on when its calls are taken back, since it may get them again."""
         self._link.connection.unanswered_since = self._silent_since()
-
-    def _unserved_seconds(self, now: float) -> float:
-        """Returns for how long the node has owed a result, whatever the deadlines of the calls were."""
-        return now - min(self._pending_since(), self._link.connection.unserved_since, now)
 
     def silent_seconds(self, now: float) -> float:
         """Returns for how long it has owed an answer, and sent nothing at all."""

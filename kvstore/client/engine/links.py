@@ -30,6 +30,7 @@ from kvstore.client.errors import ClusterMismatch, KeyRefused
 from kvstore.client.ops.call import FOR_ANY_NODE, Call
 from kvstore.client.ops.upgrades import why_too_old
 from kvstore.client.results import NodeStatus
+from kvstore.errors import Unreachable
 from kvstore.protocol.channels import NODE_SCHEME, request_head
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint, with_scheme
@@ -189,6 +190,12 @@ class Links:
         witnesses = [link.endpoint for link in self.all if self.is_witness(link)]
         return self.mismatch if self._mismatch is not None and self._mismatch[0] in witnesses else None
 
+    def unreachable(self, *endpoints: str) -> Unreachable:
+        reason = self.local_error or self.why_unknown(endpoints)
+        if reason is None and self.key_file is not None and self.cluster_id is None:
+            reason = self.key_file.advice
+        return Unreachable(endpoints, reason)
+
     def is_witness(self, link: Link) -> bool:
         """Tells whether the fate of this link says anything about the cluster."""
         return not link.is_relayed and (link.node is not None or not self.relayed.is_confined)
@@ -342,8 +349,7 @@ class Links:
     # -- what the nodes say ----------------------------------------------------------------------------
 
     def on_status(self, link: Link, status: NodeStatus, now: float) -> bool:
-        """Takes a node's answer to a probe. Returns False if it is of another cluster: then its link must be
-        closed."""
+        """Takes a node's answer to a probe. Returns False for another cluster, whose link must be closed."""
         self.former.close_of(link)
         link.connection.too_old = why_too_old(status)
         link.is_member = status.member not in ("waiting", "removed") and status.fenced is None
@@ -394,8 +400,7 @@ class Links:
                 self.follow(named, status.term, now)
 
     def _twin(self, link: Link, now: float) -> Link | None:
-        """Returns the link to the leader if it leads to the same node as this one, by another endpoint, and
-        works."""
+        """Returns the link to the leader if it works, and reaches this link's node by another endpoint."""
         leader = self.leader()
         if leader is None or leader.node != link.node or leader.is_relayed:
             return None
@@ -474,7 +479,7 @@ class Links:
         if self.believed_leader is not None:
             self.follow(self.believed_leader, self.leader_term, now)
 
-    # -- asking more nodes -----------------------------------------------------------------------------
+    # -- which links are worth having ------------------------------------------------------------------
 
     def open_next(self, now: float) -> None:
         """Opens the closed link that was not tried for the longest time."""
@@ -523,8 +528,6 @@ class Links:
                 self.open(first, now)
             elif first.may_probe(now):
                 self.probe(first, now)
-
-    # -- links that are connected but useless ----------------------------------------------------------
 
     def close_spare(self) -> None:
         """Closes second links to the same node, which a search opens when nodes name each other's endpoints

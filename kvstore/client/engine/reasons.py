@@ -5,32 +5,20 @@ May know: calls and links, and changes neither.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from kvstore import errors, protocol
-from kvstore.client.engine.link import Link, LinkState
+from kvstore.client.engine.links import Link, Links, LinkState
 from kvstore.client.ops.call import CHANGES, Call
 from kvstore.protocol_codes import LIMIT_TEXT
-
-if TYPE_CHECKING:
-    from kvstore.client.engine.links import Links
-
-
-def why_unreachable(links: Links, *endpoints: str) -> errors.Unreachable:
-    reason = links.local_error or links.why_unknown(endpoints)
-    if reason is None and links.key_file is not None and links.cluster_id is None:
-        reason = links.key_file.advice
-    return errors.Unreachable(endpoints, reason)
 
 
 def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.AssentError:
     """Returns the error for a caller that waited for a node in vain."""
     if links.local_error is not None:
-        return why_unreachable(links, *links.configured)
+        return links.unreachable(*links.configured)
     if links.first_ready() is None:
         if any(link.state is LinkState.READY for link in links.all):
             return errors.NotMember("every node that answers is fenced, was removed, or waits to be added")
-        return links.rejection or why_unreachable(links, *links.configured)
+        return links.rejection or links.unreachable(*links.configured)
     if links.for_kind(kind) is None:
         if links.mismatch is not None and links.leader_term == 0:
             return links.mismatch  # the node that answered first may be the wrong one

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.link import Link, LinkState
-from kvstore.client.engine.reasons import why_unreachable
 from kvstore.protocol.channels import node_endpoint
 
 if TYPE_CHECKING:
@@ -260,11 +259,11 @@ class RelayedLinks:
     def _why_not(self, node: str, direct: Link | None, now: float) -> Exception | None:
         """No relayed link leads to a node. Returns None while the direct way may still open."""
         if direct is None:
-            return why_unreachable(self._links, node_endpoint(node))
+            return self._links.unreachable(node_endpoint(node))
         is_hopeless = self.is_confined and now - direct.connection.opened_at > timeouts.SILENT_SECONDS
         if direct.state is LinkState.OPENING and not direct.connection.refused and not is_hopeless:
             return None
         mismatch = self._links.mismatch
         if mismatch is not None and mismatch.endpoint == direct.endpoint and now < direct.barred_until:
             return mismatch
-        return why_unreachable(self._links, direct.endpoint)
+        return self._links.unreachable(direct.endpoint)

@@ -15,7 +15,6 @@ from kvstore import errors
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
 from kvstore.client.engine.hosts import NamedHosts
-from kvstore.client.engine.reasons import why_unreachable
 from tests.actors.name_server import NameServer, name_server
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
@@ -144,8 +143,7 @@ def test_the_error_names_the_hosts_that_have_no_address(cluster: FakeCluster, se
         client.status(known, timeout_seconds=SECONDS)
         with pytest.raises(errors.Unreachable, match=r"7001: no address is found for nowhere\.test$"):
             client.status("tcp://nowhere.test:7001", timeout_seconds=SECONDS)
-        links = client._engine.core.links
-        reason = why_unreachable(links, *links.configured).reason
+        reason = client._engine.core.links.unreachable(*client._engine.core.links.configured).reason
         assert "nowhere.test" in reason and "n1.test" not in reason
 
 
