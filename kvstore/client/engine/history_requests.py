@@ -119,7 +119,7 @@ class HistoryRequests:
         """Sends a call to the watch's node, or to any node if the watch is polling."""
         call.pinned = None if watch.subscriber is None else watch.subscriber.link
         link = call.pinned or self._core.links.for_reads()
-        call.deadline = now + watch.page_seconds + (0.0 if link is None else 2 * link.lag_seconds(now))
+        call.deadline = now + watch.page_seconds + (0.0 if link is None else 2 * link.health.lag_seconds(now))
         attempt = watch.attempt
         # The callback runs inside the core, so it only stores the answer.
         call.callback = lambda answered: self._answers.append((watch, attempt, answered))

@@ -1,11 +1,10 @@
-"""Links to the nodes, and the search for the leader among them.
+"""Links to the nodes, and which of them leads to the leader.
 
 May know: endpoints, answers to STATUS, time as it is passed in, and a Wire; nothing of sockets, sessions or
 what the calls say.
 
 - A node gets no call before it has named its cluster. It does so in its answer to a probe, which is a request
   for its STATUS.
-- While no leader is in reach, all known endpoints are tried, and probed again every few milliseconds.
 - A client connects to the leader only when a call needs it. Until then, a node that follows it answers reads.
 - A node that cannot be connected to is reached through another one: see `relayed_links.py`.
 - A connection that is given up for its silence may still answer: see `former.py`.
@@ -16,7 +15,6 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from enum import Enum
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvstore import protocol
@@ -24,34 +22,26 @@ from kvstore.client.arguments import wrong
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.connection import Connection
 from kvstore.client.engine.former import FormerConnections
+from kvstore.client.engine.leader_search import LeaderSearch
 from kvstore.client.engine.link import Link, LinkState
+from kvstore.client.engine.link_health import Verdict
 from kvstore.client.engine.relayed_links import RelayedLinks
 from kvstore.client.errors import ClusterMismatch, KeyRefused
-from kvstore.client.ops.call import CHANGES, FOR_ANY_NODE, Call
+from kvstore.client.ops.call import FOR_ANY_NODE, Call
 from kvstore.client.ops.upgrades import why_too_old
 from kvstore.client.results import NodeStatus
-from kvstore.errors import (
-    AssentError,
-    DeadlineExceeded,
-    Expired,
-    NoLeader,
-    NotMember,
-    OutcomeUnknown,
-    Overloaded,
-    Throttled,
-    Unreachable,
-)
+from kvstore.errors import Unreachable
 from kvstore.protocol.channels import NODE_SCHEME, request_head
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint, with_scheme
 from kvstore.protocol.node_names import EXPECTED, is_name
-from kvstore.protocol_codes import CLIENTS, LIMIT_TEXT
+from kvstore.protocol_codes import CLIENTS
 
 if TYPE_CHECKING:
     from kvstore.client.engine.credentials import Refusal
     from kvstore.client.engine.endpoints import EndpointsOfFile
 
-__all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Verdict", "Wire"]
+__all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Wire"]
 
 MAX_LINKS: Final = 32  # without relayed links
 READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
@@ -71,12 +61,6 @@ class Wire(Protocol):
     def send(self, connection: int, frame: bytes) -> bool:
         """Returns False, and sends nothing, if the connection takes nothing now."""
         ...
-
-
-class Verdict(Enum):
-    KEEP = "keep"
-    RECLAIM = "reclaim"  # send its pending calls elsewhere
-    DROP = "drop"  # do so, and close the connection as well
 
 
 class Links:
@@ -106,9 +90,9 @@ class Links:
         self.why_unknown: Callable[[Sequence[str]], str | None] = lambda endpoints: None  # of their names
         self.key_file: EndpointsOfFile | None = None  # if the client has its endpoints from there
         self.program: Program | None = None  # as which this client introduces itself
-        self.search_at: float | None = None  # time of the next search step; None: there is no search
         self.counters: Counter[str] = Counter()
         self.extra_wait = timeouts.ExtraWait()
+        self.search = LeaderSearch(self)
         self.relayed = RelayedLinks(self)
         self.former = FormerConnections(self, wire)
         self._wire = wire
@@ -118,9 +102,6 @@ class Links:
         self._next_connection = 1
         self._next_request_id = 1
         self._near_due_at = 0.0  # when to ask the first endpoint again, if it does not serve
-        self._rotation = 0  # position of the link to probe next
-        self._search_began_at = 0.0
-        self._interval_seconds = timeouts.SEARCH_SECONDS
 
     def inherit(self, former: Links) -> None:
         """Takes the settings of the links that these replace, and the members that they knew."""
@@ -147,7 +128,7 @@ class Links:
         link = self.for_kind(kind)
         if link is None and kind == protocol.READ:
             # Any node may reach a leader of which this client has not heard.
-            is_overdue = self.search_seconds(now) > READ_ELSEWHERE_SECONDS
+            is_overdue = self.search.seconds(now) > READ_ELSEWHERE_SECONDS
             return self.first_ready() if is_overdue else None
         return link
 
@@ -208,6 +189,12 @@ class Links:
             return KeyRefused(tuple(link.endpoint for link in refusing), reason)
         witnesses = [link.endpoint for link in self.all if self.is_witness(link)]
         return self.mismatch if self._mismatch is not None and self._mismatch[0] in witnesses else None
+
+    def unreachable(self, *endpoints: str) -> Unreachable:
+        reason = self.local_error or self.why_unknown(endpoints)
+        if reason is None and self.key_file is not None and self.cluster_id is None:
+            reason = self.key_file.advice
+        return Unreachable(endpoints, reason)
 
     def is_witness(self, link: Link) -> bool:
         """Tells whether the fate of this link says anything about the cluster."""
@@ -311,11 +298,11 @@ class Links:
             self._wire.open(number, link.endpoint)
         else:
             link.connection.pass_through(relay_link, request_head(number, link.node or ""))
-            link.heard_at = now
+            link.health.heard_at = now
         self.probe(link, now)
 
     def on_connected(self, link: Link, now: float) -> None:
-        link.connection.connected_at = link.heard_at = now
+        link.connection.connected_at = link.health.heard_at = now
         link.key_refusal = None
         if not link.connection.open_probes and link.state is LinkState.OPENING:
             self.probe(link, now)  # the wire took none before: it did not know the host's address
@@ -355,39 +342,14 @@ class Links:
             link.connection.add_probe(request_id, now)
             link.probed_at = now
 
-    def note_probe_answered(self, link: Link, request_id: int, now: float) -> None:
-        connection = link.connection
-        link.answered_probe_at = max(connection.open_probes[request_id], connection.connected_at or 0.0)
-        link.distance_seconds = min(link.distance_seconds, now - link.answered_probe_at)
-        link.note_lag(self.extra_wait.waited_seconds(link.answered_probe_at, now), now)
-        connection.end_probes(0, request_id + 1)  # an older answer would be out of date
-
     def tell(self, link: Link, body: bytes) -> bool:
         """Sends a request of kind CLIENTS that gets no answer. Returns whether it has left."""
         return self.send(link, protocol.encode_request(CLIENTS, self.take_request_ids(1), 0, [body]))
 
-    def may_probe(self, link: Link, now: float) -> bool:
-        """A node that has fallen behind is probed less often: the probes of a crowd are much of its work."""
-        pause_seconds = min(
-            timeouts.CROWD_FACTOR * link.backlog_seconds(now), timeouts.MAX_LATE_PROBE_SECONDS
-        )
-        due_at = max(self._next_probe_at(link), link.probed_at + pause_seconds)
-        return link.connection.connected_at is not None and now >= due_at
-
-    def _next_probe_at(self, link: Link) -> float:
-        if not link.connection.open_probes:
-            return link.probed_at
-        first_seconds = (
-            timeouts.DEAD_SECONDS if link.state is LinkState.OPENING else timeouts.PROBE_LOST_SECONDS
-        )
-        doubled_seconds = first_seconds * 2 ** (len(link.connection.open_probes) - 1)
-        return link.probed_at + min(doubled_seconds, timeouts.MAX_PROBE_LOST_SECONDS)
-
     # -- what the nodes say ----------------------------------------------------------------------------
 
     def on_status(self, link: Link, status: NodeStatus, now: float) -> bool:
-        """Takes a node's answer to a probe. Returns False if it is of another cluster: then its link must be
-        closed."""
+        """Takes a node's answer to a probe. Returns False for another cluster, whose link must be closed."""
         self.former.close_of(link)
         link.connection.too_old = why_too_old(status)
         link.is_member = status.member not in ("waiting", "removed") and status.fenced is None
@@ -403,15 +365,8 @@ class Links:
             self._mismatch = link.endpoint, self.cluster_id, status.cluster_id
             link.barred_until = now + timeouts.BARRED_SECONDS
             return False
-        if link.state is LinkState.OPENING and link.connection.connected_at is not None:
-            link.connection.greeting_seconds = min(
-                now - link.connection.connected_at, timeouts.MAX_DELAY_SECONDS
-            )
-            link.connection.spare(link.lag_seconds(now), now)
-            if self.relayed.is_confined:
-                self.search_now(now)  # it may carry the relayed link to the leader
         if link.state is not LinkState.READY:
-            self.last_greeting = object()
+            self._on_greeting(link, now)
         link.state = LinkState.READY
         link.node = status.node
         link.watch_endpoint = status.watch_endpoint
@@ -419,6 +374,40 @@ class Links:
         if not (link.connection.is_introduced or link.connection.too_old) and self.program is not None:
             link.connection.is_introduced = self.tell(link, encode_verb(INTRODUCE, self.program))
         link.leader_term = status.term if status.leader is not None else 0
+        self._learn_members(status)
+        self._learn_leader(link, status, now)
+        return True
+
+    def _on_greeting(self, link: Link, now: float) -> None:
+        self.last_greeting, connection = object(), link.connection
+        if connection.connected_at is not None:
+            connection.greeting_seconds = min(now - connection.connected_at, timeouts.MAX_DELAY_SECONDS)
+            connection.spare(link.health.lag_seconds(now), now)
+            if self.relayed.is_confined:
+                self.search.hurry(now)  # it may carry the relayed link to the leader
+
+    def _learn_leader(self, link: Link, status: NodeStatus, now: float) -> None:
+        if status.term < self.leader_term:
+            return
+        if status.role == "leader":
+            self.follow(self._twin(link, now) or link, status.term, now)
+        elif status.leader is None:
+            if link is self.believed_leader:
+                self.forget_leader()
+        elif status.term > self.leader_term or self.leader() in (None, link):
+            named = self._find_node(status.leader, status.leader_client)
+            if named is not None and named is not link:
+                self.follow(named, status.term, now)
+
+    def _twin(self, link: Link, now: float) -> Link | None:
+        """Returns the link to the leader if it works, and reaches this link's node by another endpoint."""
+        leader = self.leader()
+        if leader is None or leader.node != link.node or leader.is_relayed:
+            return None
+        is_owing = leader.pending or leader.health.silent_seconds(now)
+        return None if is_owing and now - leader.health.heard_at > timeouts.RECLAIM_SECONDS else leader
+
+    def _learn_members(self, status: NodeStatus) -> None:
         if status.role == "leader" and status.term >= self.leader_term:
             self.set_members(status.peers)
         else:
@@ -427,27 +416,6 @@ class Links:
         if self.key_file is not None:
             members = filter(self.is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
             self.key_file.learn([each.endpoint for each in self.ready()], list(members))
-        if status.role == "leader":
-            if status.term >= self.leader_term:
-                self.follow(self._twin(link, now) or link, status.term, now)
-        elif status.leader is not None:
-            is_news = status.term > self.leader_term
-            if is_news or (status.term == self.leader_term and self.leader() in (None, link)):
-                named = self._find_node(status.leader, status.leader_client)
-                if named is not None and named is not link:
-                    self.follow(named, status.term, now)
-        elif link is self.believed_leader and status.term >= self.leader_term:
-            self.forget_leader()
-        return True
-
-    def _twin(self, link: Link, now: float) -> Link | None:
-        """Returns the link to the leader if it leads to the same node as this one, by another endpoint, and
-        works."""
-        leader = self.leader()
-        if leader is None or leader.node != link.node or leader.is_relayed:
-            return None
-        is_owing = leader.pending or leader.silent_seconds(now)
-        return None if is_owing and now - leader.heard_at > timeouts.RECLAIM_SECONDS else leader
 
     def set_members(self, endpoints: Mapping[str, str]) -> None:
         """Takes the members that the leader names, and forgets all others. An endpoint is empty if the leader
@@ -511,78 +479,13 @@ class Links:
         if self.believed_leader is not None:
             self.follow(self.believed_leader, self.leader_term, now)
 
-    # -- the search ------------------------------------------------------------------------------------
+    # -- which links are worth having ------------------------------------------------------------------
 
-    def begin_search(self, now: float, *, after_seconds: float = 0.0) -> None:
-        """Begins to look for the leader, unless a search is under way."""
-        if self.search_at is None:
-            self._search_began_at = now
-            self._interval_seconds = timeouts.SEARCH_SECONDS
-            self.search_at = now + after_seconds
-
-    def search_now(self, now: float) -> None:
-        """Makes the next step of a search due now, because something changed."""
-        if self.search_at is not None:
-            self.search_at = min(self.search_at, now)
-
-    def search_step(self, now: float, *, is_awaited: bool) -> None:
-        """Does one step of the search: opens closed links, probes one node, and sets the time of the next
-        step."""
-        is_long = now - self._search_began_at > timeouts.SEARCH_IS_LONG_SECONDS
-        is_new = self._is_new()
-        if now - self._search_began_at < self.extra_wait.for_all():
-            pass  # the nodes may have answered, and this process did not read it yet
-        elif is_new:
-            if not self._is_received(now):  # otherwise the node runs and has much to do, as others may have
-                self._open_next(now)
-        elif not self._awaits_greeting() or now - self._search_began_at > timeouts.DEAD_SECONDS:
-            self.open_all(now)
-        count = len(self.all)
-        for step in range(count):
-            position = (self._rotation + step) % count
-            link = self.all[position]
-            if link.state is not LinkState.CLOSED and self.may_probe(link, now):
-                self.probe(link, now)
-                self._rotation = position + 1
-                break
-        if is_new or self._awaits_greeting():
-            self._interval_seconds = timeouts.NEXT_ENDPOINT_SECONDS
-        elif is_long:
-            is_urgent = is_awaited and self.believed_leader is None
-            limit_seconds = timeouts.MAX_SEARCH_SECONDS if is_urgent else timeouts.MAX_IDLE_SEARCH_SECONDS
-            self._interval_seconds = min(self._interval_seconds * 1.3, limit_seconds)
-        else:
-            self._interval_seconds = timeouts.SEARCH_SECONDS
-        seconds = min(self._interval_seconds, self.relayed.seek_leader(now))
-        self.search_at = now + seconds * self.rng.uniform(0.75, 1.25)
-
-    def _is_new(self) -> bool:
-        """Tells whether no node has answered or refused this client yet. The first one may only be busy."""
-        return self.cluster_id is None and not any(link.connection.refused for link in self.all)
-
-    def _is_received(self, now: float) -> bool:
-        """Tells whether a node has just accepted the connection, and has not answered yet."""
-        calm_seconds = timeouts.DEAD_SECONDS + self.extra_wait.for_all()
-        limit_seconds = timeouts.HASTY_GREETING_SECONDS if self.extra_wait.is_hasty else calm_seconds
-        return any(
-            link.connection.connected_at is not None and now - link.connection.connected_at < limit_seconds
-            for link in self.all
-            if link.state is LinkState.OPENING
-        )
-
-    def _open_next(self, now: float) -> None:
+    def open_next(self, now: float) -> None:
         """Opens the closed link that was not tried for the longest time."""
         closed = [link for link in self.all if link.state is LinkState.CLOSED and now >= link.barred_until]
         if closed:
             self.open(min(closed, key=lambda link: link.probed_at), now)
-
-    def _awaits_greeting(self) -> bool:
-        """Tells whether the leader is known but has not answered yet. It is busy with other new clients, and
-        thousands of clients probing all nodes would keep it busy."""
-        leader = self.believed_leader
-        return (
-            self.needs_leader and leader is not None and leader.node is None and not leader.connection.refused
-        )
 
     def learn_endpoints(self, now: float) -> None:
         """Adds links to the members that this client was not given, because its own nodes do not serve it."""
@@ -592,56 +495,30 @@ class Links:
                 self.find(endpoint)
 
     def open_all(self, now: float) -> None:
-        if self.search_at is not None and now - self._search_began_at > timeouts.LEARN_AFTER_SECONDS:
+        if self.search.seconds(now) > timeouts.LEARN_AFTER_SECONDS:
             self.learn_endpoints(now)
         for link in self.all:
             if link.state is LinkState.CLOSED and now >= link.barred_until:
                 self.open(link, now)
 
-    def unreachable(self, *endpoints: str) -> Unreachable:
-        reason = self.local_error or self.why_unknown(endpoints)
-        if reason is None and self.key_file is not None and self.cluster_id is None:
-            reason = self.key_file.advice
-        return Unreachable(endpoints, reason)
+    def ask_around(self, now: float, wait_seconds: float) -> None:
+        """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
 
-    def why_unserved(self, kind: int = protocol.STALE_READ) -> AssentError:
-        """Returns the error for a caller that waited for a node in vain."""
-        if self.local_error is not None:
-            return self.unreachable(*self.configured)
-        if self.first_ready() is None:
-            if any(link.state is LinkState.READY for link in self.all):
-                return NotMember("every node that answers is fenced, was removed, or waits to be added")
-            return self.rejection or self.unreachable(*self.configured)
-        if self.for_kind(kind) is None:
-            if self._mismatch is not None and self.leader_term == 0:
-                return ClusterMismatch(*self._mismatch)  # the node that answered first may be the wrong one
-            return NoLeader("nodes answer, but no leader could be reached before the deadline")
-        if kind in CHANGES:
-            return Expired("the deadline passed before the request was sent")
-        return DeadlineExceeded("no answer came before the deadline")
+        Connects to one more, unless two can be asked: a third one would know no more.
+        """
+        if sum(1 for _ in self.ready()) < 2:
+            self.open_next(now)
+        self.probe_all(now, wait_seconds)
 
-    def why_expired(self, call: Call, *, was_in_flight: bool) -> AssentError:
-        """Returns the error of a call whose deadline has passed."""
-        if call.may_be_applied:
-            return OutcomeUnknown("the deadline passed before the outcome was known")
-        if call.refusal_code == protocol.OVERLOADED:
-            if call.refusal_text.startswith(LIMIT_TEXT):
-                return Throttled(call.refusal_text)
-            return Overloaded("the cluster had too much to do until the deadline passed")
-        if was_in_flight:
-            return DeadlineExceeded("no answer came before the deadline")
-        return self.why_unserved(call.kind)
-
-    def why_lost(self, call: Call, link: Link) -> AssentError:
-        """Returns the error of a pinned call whose connection ended before the answer."""
-        if call.may_be_applied:
-            return OutcomeUnknown(f"the connection to {link.endpoint} ended before the outcome was known")
-        return Unreachable((link.endpoint,))
+    def probe_all(self, now: float, wait_seconds: float) -> None:
+        for link in self.all:
+            if now - link.probed_at >= wait_seconds and link.may_probe(now):
+                self.probe(link, now)
 
     def refresh(self, now: float) -> None:
         """Probes the leader now and then, to learn of members that came or went."""
         link = self.for_reads()
-        if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and self.may_probe(link, now):
+        if link is not None and now - link.probed_at > timeouts.REFRESH_SECONDS and link.may_probe(now):
             self.probe(link, now)
         self.relayed.try_direct(now)
         first = self.all[0]
@@ -649,20 +526,8 @@ class Links:
             self._near_due_at = now + timeouts.ASK_NEAR_SECONDS  # it may be back, or know the new leader
             if first.state is LinkState.CLOSED and now >= first.barred_until:
                 self.open(first, now)
-            elif self.may_probe(first, now):
+            elif first.may_probe(now):
                 self.probe(first, now)
-
-    def search_seconds(self, now: float) -> float:
-        return now - self._search_began_at if self.search_at is not None else 0.0
-
-    def end_search(self) -> None:
-        """Ends the search, because the leader was found. Links that are not connected yet are closed."""
-        self.search_at = None
-        for link in self.all:
-            if link.is_connecting and not link.waiting:
-                self.close(link)
-
-    # -- links that are connected but useless ----------------------------------------------------------
 
     def close_spare(self) -> None:
         """Closes second links to the same node, which a search opens when nodes name each other's endpoints
@@ -674,76 +539,12 @@ class Links:
                 self.close(link)
             seen.add(link.node)
 
-    def reclaim_time(self, link: Link, now: float) -> float:
-        """Returns when the pending calls of a former leader go to the new one: at once if the former one is
-        silent. So they do from a relayed link to the same node, or later writes would overtake them."""
-        if link.is_relayed and self.believed_leader is not None and self.believed_leader.node == link.node:
-            return now
-        if any(number in link.connection.reclaimed for number in link.pending):
-            return now  # the connection was given up before, so later writes may wait in the queue
-        return now if now - link.heard_at > timeouts.RECLAIM_SECONDS else now + timeouts.RECLAIM_SECONDS
-
     def judge(self, link: Link, now: float) -> Verdict:
-        """Decides what to do with a link that owes answers. If one takes long, all nodes are probed."""
-        silence_factor = link.silence_factor if now < link.silence_factor_until else 1
-        if link.state is LinkState.OPENING:
-            # A node with thousands of new clients answers a second connection even later.
-            limit_seconds = (
-                timeouts.SILENT_SECONDS if link.waiting else silence_factor * timeouts.DEAD_SECONDS
-            )
-            if link.connection.connected_at is None or now - link.connection.connected_at <= limit_seconds:
-                return Verdict.KEEP
-            return self._drop_for_silence(link, silence_factor, now)
-        if link.state is LinkState.CLOSED:
-            return Verdict.KEEP
+        """Decides what to do with a link that owes answers, and changes nothing."""
+        if link.state is not LinkState.READY:
+            return link.health.judge_greeting(now)
         if link.reclaim_at is not None and now >= link.reclaim_at:
             return Verdict.RECLAIM
-        deadline = next(iter(link.pending.values())).deadline if link.pending else now
-        silent_seconds = link.silent_seconds(now)
-        others_answer = any(
-            other is not link and now - other.heard_at < timeouts.SILENT_SECONDS for other in self.ready()
-        )
-        is_worse = others_answer and link.connection.has_served and now >= link.busy_until
-        greeting_seconds = 0.0 if link.connection.has_served else link.connection.greeting_seconds
-        crowd_seconds = self.extra_wait.for_node(greeting_seconds, deadline, now)
-        limit_seconds = silence_factor * (timeouts.SILENT_SECONDS if is_worse else timeouts.DEAD_SECONDS)
-        if link.stays_late and (lag_seconds := link.lag_seconds(now)) > timeouts.SILENT_SECONDS:
-            limit_seconds = max(limit_seconds, timeouts.DEAD_SECONDS + lag_seconds)
-        if silent_seconds > limit_seconds + crowd_seconds:
-            return self._drop_for_silence(link, silence_factor, now)
-        if (
-            link.unserved_seconds(now)
-            > (timeouts.SLOW_SECONDS if link.connection.has_served else timeouts.SLOW_TO_NEW_CLIENTS_SECONDS)
-            + crowd_seconds
-        ):
-            self.connect_to_leader(now)  # a node that follows it may have much to apply yet
-            self.ask_around(
-                now,
-                timeouts.CHECK_SECONDS
-                if silent_seconds > timeouts.SLOW_SECONDS
-                else timeouts.SLOW_PROBE_SECONDS,
-            )
-            if self.prefers_near and self.leader() not in (None, link):
-                link.shunned_until = now + timeouts.SHUN_SECONDS
-                if now - link.served_at > timeouts.SLOW_SECONDS:
-                    return Verdict.RECLAIM
-        return Verdict.KEEP
-
-    def _drop_for_silence(self, link: Link, silence_factor: int, now: float) -> Verdict:
-        link.silence_factor = min(2 * silence_factor, timeouts.MAX_SILENCE_FACTOR)
-        link.silence_factor_until = now + timeouts.SILENCE_FACTOR_SECONDS
-        return Verdict.DROP
-
-    def ask_around(self, now: float, wait_seconds: float) -> None:
-        """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
-
-        Connects to one more, unless two can be asked: a third one would know no more.
-        """
-        if sum(1 for _ in self.ready()) < 2:
-            self._open_next(now)
-        self.probe_all(now, wait_seconds)
-
-    def probe_all(self, now: float, wait_seconds: float) -> None:
-        for link in self.all:
-            if now - link.probed_at >= wait_seconds and self.may_probe(link, now):
-                self.probe(link, now)
+        others = (other.health for other in self.ready() if other is not link)
+        others_answer = any(now - other.heard_at < timeouts.SILENT_SECONDS for other in others)
+        return link.health.judge_answers(now, self.extra_wait, others_answer=others_answer)

@@ -102,11 +102,12 @@ class StreamHealth:
         if stream.is_live and subscriber.silence_seconds() == STALL_SECONDS:
             asked_since = subscriber.heard_at + STALL_SECONDS  # an earlier answer may predate this stall
             own = subscriber.link
-            if own.answered_probe_at >= asked_since and now - own.lag_noted_at < AWAKE_SECONDS:
+            if own.health.answered_probe_at >= asked_since and now - own.health.lag_noted_at < AWAKE_SECONDS:
                 return False
             if now - subscriber.heard_at <= WATCH_SILENCE_SECONDS:  # a new stream would stall, too
                 links = [link for link in links if link.node != own.node]
         return overdue_seconds > BUSY_SECONDS or any(
-            link.answered_probe_at >= asked_since and trips * link.lag_seconds(now) < now - stream.heard_at
+            link.health.answered_probe_at >= asked_since
+            and trips * link.health.lag_seconds(now) < now - stream.heard_at
             for link in links
         )
