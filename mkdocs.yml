@@ -148,6 +148,7 @@ nav:
   - Contributing:
       - CONTRIBUTING.md
       - docs/architecture.md
+      - docs/client-engine.md
       - docs/extending.md
       - docs/departures.md
       - docs/disk.md
