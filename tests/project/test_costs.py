@@ -1,11 +1,13 @@
 """The plugins that divide and measure the suite, on a small suite of their own."""
 
 import os
+import re
 import subprocess
 import sys
 
 import pytest
 
+from tests import durations
 from tests.project.tree import ROOT
 from tests.selection import COSTLY
 
@@ -52,3 +54,25 @@ def test_a_stale_name_in_the_list_does_no_harm(tmp_path):
     )
     said = run(tmp_path, SUITE, "--collect-only", "-m", "costly")
     assert said.startswith("tests/test_a.py::test_busy\n\n") and "1/6 tests" in said
+
+
+def test_the_busy_and_the_waiting_files_are_all_files_and_the_longest_come_first(tmp_path):
+    (tmp_path / "tests").mkdir()
+    for name in "long", "new", "sleepy":
+        (tmp_path / f"tests/test_{name}.py").write_text("def test_it(): pass")
+    recorded = {"a": "5 4", "long": "9 8", "sleepy": "20 1", "gone": "7 7"}
+    lines = (f"{seconds} tests/test_{name}.py\n" for name, seconds in recorded.items())
+    (tmp_path / durations.SECONDS).write_text("".join(lines))
+
+    def ran(*options):
+        suite = "import time\ndef test_it(): time.sleep(0.3)"
+        said = run(tmp_path, suite, "-p", "xdist", "-p", "tests.durations", "-n", "1", "-vv", *options)
+        assert "LoadFileScheduling" in said
+        return re.findall(r"PASSED tests/test_(\w+)", said)
+
+    assert ran("--files=waiting") == ["sleepy"]
+    assert ran("--files=busy", "--record-seconds") == ["new", "long", "a"]
+    record = durations.read(tmp_path)
+    assert record.keys() == {f"tests/test_{name}.py" for name in ("a", "long", "new", "sleepy")}
+    assert record["tests/test_sleepy.py"] == (20, 1)
+    assert record["tests/test_a.py"][0] >= 0.3 > record["tests/test_a.py"][1]
