@@ -37,7 +37,6 @@ from kvstore.protocol.users import (
 )
 from kvstore.protocol_codes import (
     ADMINISTERS,
-    FIRST_CLUSTER_VERSION,
     KEY_RANGE,
     MAX_BOUND_BYTES,
     MAX_INTEGER,
@@ -51,9 +50,8 @@ from kvstore.protocol_codes import (
 )
 from kvstore.state_machine.history.history import History
 from kvstore.state_machine.leases import MILLISECONDS, MIN_TTL_SECONDS, Leases
-from kvstore.state_machine.numbering import NEVER_RESTORED
-from kvstore.state_machine.restore import State
 from kvstore.state_machine.sessions import Sessions
+from kvstore.state_machine.state import State
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.state_machine.users import MAX_RIGHTS, Users, size_of
 from kvstore.store.build_from_snapshot import StoreBuilder
@@ -94,9 +92,9 @@ def machine_of(content: EtcdContent, file: Path, quota_bytes: int = 0) -> StoreM
     users.load(msgpack.unpackb(msgpack.packb([*map(user_item, accounts)])))  # as a snapshot has them
     if accounts or content.must_log_in:
         users.revision, users.must_log_in = index, content.must_log_in
-    parts = _store(content), users, sessions, _leases(content, index), NEVER_RESTORED
+    state = State(_store(content), users, sessions, _leases(content, index), History(users, sessions), index)
     machine = StoreMachine(WatchHub(1))
-    machine._take_over(State(index, *parts, FIRST_CLUSTER_VERSION, History(users, sessions)))
+    machine._take_over(state)
     return machine
 
 

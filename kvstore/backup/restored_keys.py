@@ -18,7 +18,7 @@ class RestoredKeys:
 
     def __init__(self, machine: StoreMachine) -> None:
         self._machine = machine
-        self._store = machine._store
+        self._store = machine.store
         self.revision = machine.revision  # before any change
 
     def ending_with(self, suffix: bytes) -> Iterator[tuple[bytes, bytes]]:

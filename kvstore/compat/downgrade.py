@@ -20,7 +20,6 @@ import msgpack
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, VERSION
 from kvstore.state_machine.leases import ImpossibleLease, Leases
-from kvstore.state_machine.restore import fingerprint_of
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import (
     NEVER_RESTORED,
@@ -30,6 +29,7 @@ from kvstore.state_machine.snapshot_format import (
     encode_header,
     header_of,
 )
+from kvstore.state_machine.state import fingerprint_of
 from kvstore.state_machine.users import Users
 from kvstore.store.checksums import records_sum, store_fingerprint
 from raft.core.crc import crc32, crc32_behind

@@ -18,8 +18,8 @@ from kvstore.protocol.operations import OPERATIONS, Needs, Operation
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.users import Right
 from kvstore.protocol_codes import KEY_RANGE, LEASE_KEYS, PREV_KV, READS, TREE, TREE_ONLY
-from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.rights import Rights, keys_text, span_of, what_is_asked
+from kvstore.state_machine.state import State
 
 MAY_ALL: Final = ""
 
@@ -30,8 +30,8 @@ class Judge:
     Each method below returns what the user may not do, beginning with a verb, or MAY_ALL.
     """
 
-    def __init__(self, leases: LeaseCommands) -> None:
-        self._leases = leases
+    def __init__(self, state: State) -> None:
+        self._state = state
         # A leader's own commands are missing: no user may send them.
         self.judges: dict[int, Callable[..., str]] = {
             **{code: judge for code, row in OPERATIONS.items() if (judge := self._judge_of(row))},
@@ -137,14 +137,14 @@ class Judge:
 
         An etcd client may keep using a lease that it was granted before it had to log in.
         """
-        leases = self._leases.leases
+        leases = self._state.leases
         if rights.operates or lease not in leases or rights.may_use(leases.owner_of(lease)):
             return MAY_ALL
         return f"use lease {lease} of another user"
 
     def _end_of_lease(self, rights: Rights, lease: int) -> str:
         """Ending another user's lease would delete that user's keys and end its locks."""
-        leases = self._leases.leases
+        leases = self._state.leases
         if rights.operates or lease not in leases or rights.owns(leases.owner_of(lease)):
             return MAY_ALL
         return f"end lease {lease} of another user"
@@ -159,7 +159,7 @@ class Judge:
     def _time_to_live(self, rights: Rights, lease: int, flags: int) -> str:
         """To see the keys of another user's lease, a user must also be allowed to read them."""
         what = self._lease(rights, lease)
-        if what or not flags & LEASE_KEYS or rights.owns(self._leases.leases.owner_of(lease)):
+        if what or not flags & LEASE_KEYS or rights.owns(self._state.leases.owner_of(lease)):
             return what
-        keys = self._leases.store.leased_keys(lease)
+        keys = self._state.store.leased_keys(lease)
         return next(filter(None, (self._reading(rights, key, b"") for key in sorted(keys))), MAY_ALL)

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from kvstore.protocol.fields import RECORD_FIELDS, VALUE
 from kvstore.state_machine.sessions import Session, Sessions
+from kvstore.state_machine.state import State
 from kvstore.store.store import Store
 from kvstore.store.versions import CHANGE_VERSIONS
 
@@ -71,8 +72,8 @@ class Sweeper:
     ones are applied. So a replay, which has no idle moments, frees memory faster than it takes some.
     """
 
-    def __init__(self, store: Store) -> None:
-        self.store = store
+    def __init__(self, state: State) -> None:
+        self._state = state
         self.disposal: Disposal | None = None  # of the state that a restored snapshot has replaced
         self.debt = 0  # in the units of Store.sweep()
 
@@ -90,12 +91,12 @@ class Sweeper:
 
     def step(self, more_versions: int = 0) -> bool:
         """Returns whether more can be freed now."""
-        has_more = self.store.is_sweeping and self.store.sweep(SWEEP_VERSIONS + more_versions)
+        has_more = self._state.store.is_sweeping and self._state.store.sweep(SWEEP_VERSIONS + more_versions)
         if self.disposal is not None and not self.disposal.step():
             self.disposal = None
         if has_more or self.disposal is not None:
             self.debt = max(0, self.debt - SWEEP_VERSIONS)
             return True
-        if not self.store.is_sweeping:
+        if not self._state.store.is_sweeping:
             self.debt = 0
         return False

@@ -30,11 +30,10 @@ from kvstore.protocol.command_decoding import error_result
 from kvstore.protocol.fields import FIRST_ARGUMENT, FIRST_OPERAND, KIND
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.protocol_codes import FULL_LEASE_TEXT, LIMIT_TEXT, MANY_LEASES_TEXT
-from kvstore.state_machine.leases import MIN_TTL_SECONDS, Leases
+from kvstore.state_machine.leases import MIN_TTL_SECONDS
 from kvstore.state_machine.reserve import may_take_more
 from kvstore.state_machine.rights import Rights
-from kvstore.state_machine.users import Users
-from kvstore.store.store import Store
+from kvstore.state_machine.state import State
 
 # The keys of a lease are deleted in one revision, which nothing can interrupt. This is half of what a delete
 # may take, because the keys may be far apart, and each has to be looked up.
@@ -58,15 +57,11 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class LeaseCommands:
-    """Owned by one state machine, which replaces `store`, `leases` and `users` when it restores."""
+    """Owned by one state machine."""
 
-    def __init__(self, store: Store, leases: Leases, users: Users) -> None:
-        self.users = users
-        self.has_reserve = False  # True from cluster version 3 on
-        self.store = store
-        self.leases = leases
+    def __init__(self, state: State) -> None:
+        self._state = state
         self.index = 0  # of the entry that is being applied
-        self.id_offset = 0  # see Numbering
         self.owner = 0  # the number of the user that wrote this entry
         self.expired_count = 0  # since the start of the process
         self.writes: dict[int, Callable[[list[Any]], bytes]] = {
@@ -86,29 +81,29 @@ class LeaseCommands:
 
         `lease` is not 0. `others` is how many keys the same transaction has given to the lease already.
         """
-        if not self.leases.is_alive(lease):
+        if not self._state.leases.is_alive(lease):
             return NOT_FOUND  # a lease that has ended holds no key, even before its expiry is applied
-        keys = self.store.leased_keys(lease)
+        keys = self._state.store.leased_keys(lease)
         return TOO_MANY_KEYS if len(keys) + others >= MAX_LEASE_KEYS and key not in keys else None
 
     def _grant(self, command: list[Any]) -> bytes:
         asked_seconds, lease = command[FIRST_ARGUMENT:]
-        ttl_seconds, leases = max(asked_seconds, MIN_TTL_SECONDS), self.leases
+        ttl_seconds, leases = max(asked_seconds, MIN_TTL_SECONDS), self._state.leases
         if not lease:
-            lease = leases.free_id(self.index + self.id_offset)
+            lease = leases.free_id(self.index + self._state.numbering.id_offset)
         elif lease in leases:
             return EXISTS
         if refusal := self._why_no_lease():
             return refusal
         leases.grant(lease, ttl_seconds, self.index, self.owner)
-        return _pack((OK, self.store.revision, lease, ttl_seconds))
+        return _pack((OK, self._state.store.revision, lease, ttl_seconds))
 
     def _why_no_lease(self) -> bytes | None:
         """Returns the result that refuses another lease to the writer of this entry, or None."""
-        leases, name_of = self.leases, self.users.name_of
-        if not self.has_reserve:
+        leases, name_of = self._state.leases, self._state.users.name_of
+        if self._state.cluster_version < 3:
             return TOO_MANY_LEASES if len(leases) >= MAX_LEASES else None
-        held, limits = leases.held_by(self.owner), self.users.limits.get(self.owner)
+        held, limits = leases.held_by(self.owner), self._state.users.limits.get(self.owner)
         if limits is not None and 0 < limits.leases <= held:
             text = f"{name_of(self.owner)} holds {held} leases, and its limit is {limits.leases}"
         elif not may_take_more(held, len(leases), MAX_LEASES, RESERVED_LEASES):
@@ -122,44 +117,45 @@ class LeaseCommands:
 
     def _revoke(self, command: list[Any]) -> bytes:
         lease = command[FIRST_ARGUMENT]
-        if lease not in self.leases:
+        if lease not in self._state.leases:
             return NOT_FOUND
         deleted = self._end(lease)
-        return _pack((OK, self.store.revision, deleted))
+        return _pack((OK, self._state.store.revision, deleted))
 
     def _keep_alive(self, command: list[Any]) -> bytes:
-        renew, index = self.leases.renew, self.index
-        return _pack((OK, self.store.revision, [renew(lease, index) for lease in command[FIRST_ARGUMENT:]]))
+        renew, index = self._state.leases.renew, self.index
+        renewed = [renew(lease, index) for lease in command[FIRST_ARGUMENT:]]
+        return _pack((OK, self._state.store.revision, renewed))
 
     def _tick(self, command: list[Any]) -> bytes:
         pairs = command[FIRST_ARGUMENT:]
         times_ms, seen_indexes = pairs[::2], pairs[1::2]
-        self.leases.tick(times_ms, seen_indexes, self.index)
-        return _pack((OK, self.store.revision))
+        self._state.leases.tick(times_ms, seen_indexes, self.index)
+        return _pack((OK, self._state.store.revision))
 
     def _expire(self, command: list[Any]) -> bytes:
         """Ends leases. A lease stays if the log renewed it before this command, unknown to the leader."""
         time_ms, *named = command[FIRST_ARGUMENT:]
-        leases = self.leases
+        leases = self._state.leases
         for lease in named:
             if leases.has_ended(lease, time_ms):
                 self._end(lease)
                 self.expired_count += 1
-        return _pack((OK, self.store.revision))
+        return _pack((OK, self._state.store.revision))
 
     def _end(self, lease: int) -> int:
         """Removes a lease, and all its keys in one revision. Returns how many keys it had."""
-        self.leases.drop(lease)
-        return len(self.store.delete_keys(sorted(self.store.leased_keys(lease))))
+        self._state.leases.drop(lease)
+        return len(self._state.store.delete_keys(sorted(self._state.store.leased_keys(lease))))
 
     def nearly_full(self) -> list[Bound]:
         """Returns the limits of leases that are nearly used up."""
-        leases, name_of = self.leases, self.users.name_of
+        leases, name_of = self._state.leases, self._state.users.name_of
         found = [
             Bound(
                 "user_leases", name_of(user), leases.held_by(user), most, name_of(user), leases.held_by(user)
             )
-            for user, (_, _, most, _) in self.users.limits.items()
+            for user, (_, _, most, _) in self._state.users.limits.items()
             if is_nearly_full(leases.held_by(user), most)
         ]
         if is_nearly_full(len(leases), MAX_LEASES):
@@ -169,37 +165,38 @@ class LeaseCommands:
 
     def owners_in_steps(self, ids: list[int], rights: Rights | None) -> Iterator[bytes | None]:
         """Answers LEASE_OWNERS. Who may read a key may know whose lease it has: it may be a lock."""
+        state = self._state
         if rights is not None and not rights.operates:
             known, keys = [], 0
             for lease in ids:
-                held = self.store.leased_keys(lease)
-                if rights.may_use(self.leases.owner_of(lease)) or any(map(rights.reads.has, held)):
-                    known.append((lease, self.leases.owner_of(lease)))
+                held = state.store.leased_keys(lease)
+                if rights.may_use(state.leases.owner_of(lease)) or any(map(rights.reads.has, held)):
+                    known.append((lease, state.leases.owner_of(lease)))
                 keys += len(held)
                 if keys > _STEP_KEYS:
                     keys = 0
                     yield None
-            ids = [lease for lease, owner in known if self.leases.owner_of(lease) == owner]
+            ids = [lease for lease, owner in known if state.leases.owner_of(lease) == owner]
         elif not ids:
-            ids = self.leases.ids()
+            ids = state.leases.ids()
         by_owner: dict[int, list[int]] = {}
-        for lease in filter(self.leases.__contains__, ids):
-            by_owner.setdefault(self.leases.owner_of(lease), []).append(lease)
-        items = [(self.users.name_of(owner), by_owner[owner]) for owner in sorted(by_owner)]
-        yield _pack((OK, self.store.revision, items))
+        for lease in filter(state.leases.__contains__, ids):
+            by_owner.setdefault(state.leases.owner_of(lease), []).append(lease)
+        items = [(state.users.name_of(owner), by_owner[owner]) for owner in sorted(by_owner)]
+        yield _pack((OK, state.store.revision, items))
 
     def width(self, read: list[Any]) -> int:
         """Returns how many keys or leases a read looks at."""
         if read[KIND] == LEASE_LIST:
-            return len(self.leases)
+            return len(self._state.leases)
         lease, flags = read[FIRST_OPERAND:]
-        return len(self.store.leased_keys(lease)) if flags & LEASE_KEYS else 0
+        return len(self._state.store.leased_keys(lease)) if flags & LEASE_KEYS else 0
 
     def time_to_live(self, read: list[Any], is_readable: Callable[[bytes], bool] | None = None) -> bytes:
         """Counts all keys of the lease, and names only those that the caller may read."""
         lease, flags = read[FIRST_OPERAND:]
         names: list[bytes] = []
-        keys = self.store.leased_keys(lease)
+        keys = self._state.store.leased_keys(lease)
         if flags & LEASE_KEYS:
             size_bytes = 0
             for name in sorted(filter(is_readable, keys)):
@@ -207,8 +204,9 @@ class LeaseCommands:
                 if size_bytes > MAX_RANGE_REPLY_BYTES:
                     break
                 names.append(name)
-        remaining, ttl_seconds = self.leases.remaining_seconds(lease), self.leases.ttl_seconds(lease)
-        return _pack((OK, self.store.revision, remaining, ttl_seconds, len(keys), names))
+        leases = self._state.leases
+        remaining, ttl_seconds = leases.remaining_seconds(lease), leases.ttl_seconds(lease)
+        return _pack((OK, self._state.store.revision, remaining, ttl_seconds, len(keys), names))
 
     def _list(self, _: list[Any]) -> bytes:
-        return _pack((OK, self.store.revision, self.leases.ids()))
+        return _pack((OK, self._state.store.revision, self._state.leases.ids()))

@@ -52,7 +52,6 @@ from kvstore.protocol_codes import (
 from kvstore.state_machine.authorization import Judge
 from kvstore.state_machine.children import STEP_KEYS, children_in_steps
 from kvstore.state_machine.history import reads as history_reads
-from kvstore.state_machine.history.history import History
 from kvstore.state_machine.history.reads import Log, Past
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.long_range_reads import PastCounts, range_in_steps
@@ -65,12 +64,12 @@ from kvstore.state_machine.query_budget import (
 )
 from kvstore.state_machine.quotas import list_quotas
 from kvstore.state_machine.rights import UNKNOWN, Rights
-from kvstore.state_machine.sessions import EXPIRED, Sessions
+from kvstore.state_machine.sessions import EXPIRED
 from kvstore.state_machine.small_reads import small_range, small_transaction
 from kvstore.state_machine.sorted_range_reads import SortRoom, selected_in_steps
+from kvstore.state_machine.state import State
 from kvstore.state_machine.transactions import keys_of_first_step, read_in_steps
 from kvstore.state_machine.usage import usage_in_steps
-from kvstore.state_machine.users import Users
 from kvstore.state_machine.watch_history_reads import history_in_steps, history_page, keys_of_page
 from kvstore.store.store import SLICE_KEYS, Store
 from kvstore.watch.hub import WatchHub
@@ -82,27 +81,18 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
 class Reads:
-    """Owned by one state machine, which replaces the parts of the state here when it restores a snapshot.
-
-    Long answers ask for `store` again at each step, because it may have been replaced meanwhile.
-    """
+    """Owned by one state machine. Long answers ask for the store at each step: a restore may replace it."""
 
     def __init__(
         self,
-        store: Store,
-        users: Users,
-        sessions: Sessions,
-        history: History,
+        state: State,
         leases: LeaseCommands,
         judge: Judge,
         watch_hub: WatchHub,
         max_scanned_versions: int,
         now_ms: Callable[[], int],
     ) -> None:
-        self.store = store
-        self.users = users
-        self.sessions = sessions
-        self.history = history
+        self._state = state
         self.max_scanned_versions = max_scanned_versions  # by one read of the history
         self.counts = PastCounts()
         self.sort_room = SortRoom()
@@ -131,7 +121,7 @@ class Reads:
             FROM_KEPT: self._from_kept,
             WOULD_DROP: self._would_drop,
             **of_history,
-            MAY: lambda *_: _pack((OK, self.store.revision)),  # it was authorized earlier
+            MAY: lambda *_: _pack((OK, self._state.store.revision)),  # it was authorized earlier
         }
         # These reads need to know which user is asking.
         self._judged_answers: dict[int, Callable[[list[Any], QueryBudget, Rights], bytes | LongAnswer]] = {
@@ -145,9 +135,12 @@ class Reads:
             **of_history,
         }
 
+    def _store(self) -> Store:
+        return self._state.store
+
     def answer(self, bodies: Sequence[bytes], budget: QueryBudget | None = None) -> list[bytes | LongAnswer]:
         """Returns an answer for each read: bytes, or an iterator that makes a long answer step by step."""
-        answer_of, budget, has_users = self._answers, budget or QueryBudget(), self.users.revision > 0
+        answer_of, budget, has_users = self._answers, budget or QueryBudget(), self._state.users.revision > 0
         answers: list[bytes | LongAnswer] = []
         for body in bodies:
             answer: bytes | LongAnswer
@@ -164,7 +157,7 @@ class Reads:
     def _answer_judged(self, body: bytes, budget: QueryBudget) -> bytes | LongAnswer:
         """Answers a read if the user named in its tag has the rights for it."""
         tag = body[:TAG_BYTES]
-        rights = self.users.known.get(tag) or self.users.rights_of_tag(tag)
+        rights = self._state.users.known.get(tag) or self._state.users.rights_of_tag(tag)
         if rights is None:
             return UNKNOWN
         read = decode_read(body[TAG_BYTES:])
@@ -180,7 +173,7 @@ class Reads:
 
     def _range(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         _, key, range_end, limit, revision, flags = read[:RANGE_FIELDS]
-        store = self.store
+        store = self._state.store
         current = store.revision
         if revision and revision != current:
             return self._refusal_as_of(revision) or self._range_in_steps(read, budget)
@@ -207,29 +200,27 @@ class Reads:
 
     def _refusal_as_of(self, revision: int) -> bytes | None:
         """Returns the error result if `revision` cannot be read, and None if it can."""
-        if revision > self.store.revision:
-            return future_revision(self.store.revision)
-        if 0 < revision < self.store.oldest_revision:
-            return compacted(self.store.oldest_revision)
+        if revision > self._state.store.revision:
+            return future_revision(self._state.store.revision)
+        if 0 < revision < self._state.store.oldest_revision:
+            return compacted(self._state.store.oldest_revision)
         return None
 
     def _children(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         def steps() -> LongAnswer:
-            return children_in_steps(lambda: self.store, self.counts, read)
+            return children_in_steps(self._store, self.counts, read)
 
         return self._refusal_as_of(read[READ_REVISION]) or in_steps(steps, STEP_KEYS, budget)
 
     def _range_in_steps(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         is_narrow = len(read) == RANGE_FIELDS or read[RANGE_SORT_TARGET] != SORT_VALUE  # values may be long
-        keys = (
-            min(self.store.width(read[RANGE_KEY], read[RANGE_END]), SLICE_KEYS) if is_narrow else SLICE_KEYS
-        )
-        return in_steps(lambda: self._range_steps(read), keys, budget)
+        keys = self._state.store.width(read[RANGE_KEY], read[RANGE_END]) if is_narrow else SLICE_KEYS
+        return in_steps(lambda: self._range_steps(read), min(keys, SLICE_KEYS), budget)
 
     def _range_steps(self, read: list[Any]) -> LongAnswer:
         if len(read) > RANGE_FIELDS:
-            return selected_in_steps(lambda: self.store, self.counts, self.sort_room, read)
-        return range_in_steps(lambda: self.store, self.counts, read)
+            return selected_in_steps(self._store, self.counts, self.sort_room, read)
+        return range_in_steps(self._store, self.counts, read)
 
     def _transaction(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
@@ -242,7 +233,7 @@ class Reads:
             transaction = self._decoded(read, rights)
             if isinstance(transaction, bytes):
                 return transaction
-            if small := small_transaction(self.store, transaction, budget):
+            if small := small_transaction(self._state.store, transaction, budget):
                 return small
             if budget.affords(keys_of_first_step(transaction)):
                 answer = next(self._transaction_steps(transaction))
@@ -265,7 +256,7 @@ class Reads:
             yield from self._transaction_steps(transaction)
 
     def _transaction_steps(self, transaction: Transaction) -> LongAnswer:
-        return read_in_steps(lambda: self.store, self.counts, self.sort_room, transaction)
+        return read_in_steps(self._store, self.counts, self.sort_room, transaction)
 
     def _read_leases(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         answer = self._leases.reads[read[KIND]]
@@ -280,17 +271,17 @@ class Reads:
     def _owners(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
     ) -> bytes | LongAnswer:
-        width = SLICE_KEYS if len(read) > 1 else len(self._leases.leases)
+        width = SLICE_KEYS if len(read) > 1 else len(self._state.leases)
         return in_steps(lambda: self._leases.owners_in_steps(read[FIRST_OPERAND:], rights), width, budget)
 
     def _quotas(self, _: list[Any], budget: QueryBudget, rights: Rights | None = None) -> bytes | LongAnswer:
-        width = len(self.store.quotas.by_path)
-        return in_steps(lambda: (list_quotas(self.store, rights) for _ in range(1)), width, budget)
+        width = len(self._state.store.quotas.by_path)
+        return in_steps(lambda: (list_quotas(self._state.store, rights) for _ in range(1)), width, budget)
 
     def _usage(
         self, read: list[Any], budget: QueryBudget, rights: Rights | None = None
     ) -> bytes | LongAnswer:
-        steps = partial(usage_in_steps, lambda: self.store, self.counts, read, rights)
+        steps = partial(usage_in_steps, self._store, self.counts, read, rights)
         return in_steps(steps, SLICE_KEYS, budget)
 
     def _read_users(
@@ -298,7 +289,7 @@ class Reads:
     ) -> bytes | LongAnswer:
         """Passwords are shown only to those who may change them. An unknown name gives an empty list, so that
         the caller still gets the rest of the answer."""
-        users, name = self.users, read[FIRST_OPERAND].decode()
+        users, name = self._state.users, read[FIRST_OPERAND].decode()
         shows_passwords = rights is None or rights.administers
 
         def answer() -> bytes:
@@ -308,7 +299,7 @@ class Reads:
             limits = [
                 (user.name, *users.limits[user.number]) for user in found if user.number in users.limits
             ]
-            head = OK, self.store.revision, users.revision, int(users.must_log_in)
+            head = OK, self._state.store.revision, users.revision, int(users.must_log_in)
             return _pack((*head, items, limits) if limits else (*head, items))
 
         return in_steps(lambda: (answer() for _ in range(1)), 1 if name else len(users), budget)
@@ -318,14 +309,15 @@ class Reads:
     ) -> bytes | LongAnswer:
         """A large result has a step of its own. It is never refused as overloaded: the write was applied."""
         _, session_id, sequence, otherwise, checksum = read
-        if rights is not None and session_id and not rights.may_use(self.sessions.owner_of(session_id)):
+        sessions = self._state.sessions
+        if rights is not None and session_id and not rights.may_use(sessions.owner_of(session_id)):
             return EXPIRED
-        known = self.sessions.result_of(session_id, sequence, checksum) if session_id else None
+        known = sessions.result_of(session_id, sequence, checksum) if session_id else None
         result: bytes = otherwise if known is None else known
         return result if len(result) <= SMALL_RESULT_BYTES else iter((result,))
 
     def _past(self) -> Past:
-        return Past(self.store, self.history, self._now_ms)
+        return Past(self._state.store, self._state.history, self._now_ms)
 
     def _of_history(
         self,
@@ -352,14 +344,15 @@ class Reads:
         read = wrapper[FIRST_OPERAND]
         is_range, revision = read[KIND] == RANGE, read[READ_REVISION]
         key, end = (read[RANGE_KEY], read[RANGE_END]) if is_range else below(normal_path(read[READ_PATH]))
-        if not 0 < revision <= self.store.revision:
+        if not 0 < revision <= self._state.store.revision:
             return self._answers[read[KIND]](read, budget)
 
-        if any(before < revision < after for before, after in self.history.gaps):
-            return compacted(self.store.oldest_revision)
+        if any(before < revision < after for before, after in self._state.history.gaps):
+            return compacted(self._state.store.oldest_revision)
 
         def store_of() -> Store:
-            return self._past().view(key, end) if revision < self.store.oldest_revision else self.store
+            store = self._state.store
+            return self._past().view(key, end) if revision < store.oldest_revision else store
 
         if revision < store_of().oldest_revision:
             return compacted(store_of().oldest_revision)
@@ -368,8 +361,8 @@ class Reads:
 
     def _watch_history(self, read: list[Any], budget: QueryBudget) -> bytes | LongAnswer:
         """A page that costs more than one call may spend is always made in steps."""
-        keys, hub, most = keys_of_page(self.store, read), self._watch_hub, self.max_scanned_versions
+        keys, hub, most = keys_of_page(self._state.store, read), self._watch_hub, self.max_scanned_versions
         if keys > budget.keys_left:
-            return admitted(history_in_steps(lambda: self.store, hub, read, most), budget)
+            return admitted(history_in_steps(self._store, hub, read, most), budget)
         budget.keys_left -= keys
-        return history_page(self.store, hub, read, most)
+        return history_page(self._state.store, hub, read, most)

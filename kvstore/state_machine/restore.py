@@ -7,85 +7,21 @@ revisions.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
-
-import msgpack
+from typing import Any
 
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY
-from kvstore.state_machine.cluster_version import Rules
-from kvstore.state_machine.history.additions import additions, compared_additions
 from kvstore.state_machine.history.history import History
 from kvstore.state_machine.history.snapshot_items import HistoryLoader
 from kvstore.state_machine.leases import ImpossibleLease, Leases
-from kvstore.state_machine.numbering import NEVER_RESTORED, Numbering
+from kvstore.state_machine.numbering import Numbering
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.snapshot_format import CorruptState, StateHeader, StateReader
+from kvstore.state_machine.state import State
 from kvstore.state_machine.users import Users
 from kvstore.store.build_from_snapshot import ImpossibleStore, StoreBuilder
 from kvstore.store.store import Store
-
-
-class State(NamedTuple):
-    """The replicated state at one index of the log. Its parts change with the next command."""
-
-    applied_index: int
-    store: Store
-    users: Users
-    sessions: Sessions
-    leases: Leases
-    numbering: Numbering
-    cluster_version: int
-    history: History
-
-    def rules(self) -> Rules:
-        return Rules.of(self.cluster_version, self.users.limits, self.store.quotas)
-
-    def fingerprint(self) -> int:
-        """Returns 64 bits that are equal on replicas that have applied the same entries.
-
-        They depend on the present state only: neither on older versions, nor on each remembered result.
-        Leases, users and a restore count only if there ever were any. Programs that do not know them had the
-        same fingerprints. Cluster version 5 adds nothing to them, nor to the end of a snapshot.
-        """
-        common = self.common_fingerprint()
-        if self.cluster_version < 4:
-            return common
-        return _hash([common, 4, compared_additions(self.history)])
-
-    def ending(self) -> tuple[Any, ...]:
-        """Returns what the last item of a snapshot holds."""
-        is_old = self.cluster_version < 4
-        return () if is_old else (4, self.fingerprint(), additions(self.history))
-
-    def common_fingerprint(self) -> int:
-        """Returns the fingerprint of the parts that release 0.3 knows."""
-        parts: list[object] = []
-        if self.numbering != NEVER_RESTORED:
-            parts += self.numbering
-        if self.cluster_version >= 3:
-            parts.append(self.rules())
-        parts += self.history.checksums()
-        store = self.store.fingerprint
-        return fingerprint_of(self.applied_index, store, self.sessions, self.leases, self.users, *parts)
-
-
-def fingerprint_of(
-    index: int, store: int, sessions: Sessions, leases: Leases, users: Users, *newer: object
-) -> int:
-    """`store` is the store's own fingerprint, and `newer` are the parts that version 0.2 does not know."""
-    parts: list[object] = [index, store, sessions.fingerprint]
-    if leases.were_used or users.revision:
-        parts.append(leases.fingerprint)
-    if users.revision:
-        parts.append(users.fingerprint)
-    return _hash([*parts, *newer])
-
-
-def _hash(parts: list[object]) -> int:
-    return int.from_bytes(hashlib.blake2b(msgpack.packb(parts), digest_size=8).digest(), "big")
 
 
 def _sharing(old: Store, growing: _GrowingStore) -> Callable[[Sequence[KeyValue]], None]:
@@ -146,8 +82,8 @@ class StoreRestorer:
         if unknown:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
         numbering = Numbering(bool(header.awaits_raise), header.id_offset)
-        parts = store, self._users, self._sessions, self._leases, numbering
-        state = State(header.applied_index, *parts, max(version, header.rules), self._history)
+        parts = store, self._users, self._sessions, self._leases, self._history
+        state = State(*parts, header.applied_index, numbering, max(version, header.rules))
         checks = [(state.common_fingerprint(), header.fingerprint)]
         if version >= 4:
             checks.append((state.fingerprint(), loader.fingerprint))

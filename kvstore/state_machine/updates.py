@@ -31,7 +31,7 @@ from kvstore.protocol_codes import (
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.quotas import why_no_room
 from kvstore.state_machine.rights import Rights
-from kvstore.state_machine.sessions import Sessions
+from kvstore.state_machine.state import State
 
 SEVEN_ITEMS: Final = b"\x97"  # the first byte of a transaction, and of a delete
 # The position in a record of each compare target.
@@ -84,16 +84,16 @@ def decode_update(body: bytes) -> Update | None:
 
 
 def apply_update(
-    update: Update, checksum: int, rights: Rights | None, sessions: Sessions, leases: LeaseCommands
+    update: Update, checksum: int, rights: Rights | None, state: State, leases: LeaseCommands
 ) -> tuple[bytes, int] | None:
     """Returns the result, and the size of the value that the key had. Returns None if it did nothing."""
     session_id, sequence, below, key, field, operand, value, lease, gets = update
-    store = leases.store
+    store, sessions = state.store, state.sessions
     if rights is not None and not (
         rights.writes.has(key)
         and rights.reads.has(key)
         and rights.may_use(sessions.owner_of(session_id))
-        and (not lease or rights.may_use(leases.leases.owner_of(lease)))
+        and (not lease or rights.may_use(state.leases.owner_of(lease)))
     ):
         return None
     record, revision = store.get(key), store.revision

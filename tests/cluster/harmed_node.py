@@ -33,8 +33,8 @@ class HarmedMachine(StoreMachine):
         some = bodies if told is None else bodies[: told + 1]
         results = super().apply_some(first_index, some, is_time_up=is_time_up)
         if told is not None and len(results) == len(some):
-            name, value, *rest = self._store._records[VICTIM]
-            self._store._records[VICTIM] = (name, b"not " + value, *rest)  # type: ignore[assignment]
+            name, value, *rest = self.store._records[VICTIM]
+            self.store._records[VICTIM] = (name, b"not " + value, *rest)  # type: ignore[assignment]
             if len(some) < len(bodies):
                 results += self.apply_some(
                     first_index + len(some), bodies[len(some) :], is_time_up=is_time_up

@@ -285,7 +285,7 @@ class SimulatedWorld(World):
 
     def _keys(self):
         leader = self.leader()
-        return () if leader is None else self.store_of(leader)._store._records
+        return () if leader is None else self.store_of(leader).store._records
 
     def look(self) -> dict[str, Seen]:
         return {label: self._seen(each) for label, each in self.machines.items() if each.system is not None}

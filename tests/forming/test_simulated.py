@@ -38,7 +38,7 @@ def change(world: SimulatedWorld, request) -> None:
 
 def bend(world: SimulatedWorld, name: str) -> None:
     """The node's memory goes bad."""
-    records = world.store_of(world.machines[name])._store._records
+    records = world.store_of(world.machines[name]).store._records
     key = min(records)
     records[key] = (key, b"wrong", *records[key][2:])
 
@@ -226,7 +226,7 @@ def test_a_copy_of_a_running_members_disk_gets_nothing_and_raises_an_alarm(world
     world.start("copy", name=name)
     has_alarm(world, "n1", "node_waits", name)
     world.check_writes()
-    assert len(world.store_of(world.machines["copy"])._store._records) < 30
+    assert len(world.store_of(world.machines["copy"]).store._records) < 30
     assert world.store_of(world.machines[name]).revision > 30
     leader = world.leader()
     told = leader.actor("gateway")._peers.client_endpoint

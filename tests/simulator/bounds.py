@@ -47,6 +47,6 @@ def bound_store(machine: StoreMachine, gateway: GatewayActor, swarm: Swarm) -> N
     if swarm.tiny_windows:
         machine._reads.max_scanned_versions = FEW_VERSIONS
     if swarm.max_sessions:
-        machine._sessions._max_sessions = swarm.max_sessions
+        machine.sessions._max_sessions = swarm.max_sessions
     if swarm.quota_bytes:
         gateway._space_alarm._quota_bytes = swarm.quota_bytes

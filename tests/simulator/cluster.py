@@ -390,7 +390,7 @@ class Cluster:
 
     def bend(self, node: SimulatedNode) -> bool:
         """Its memory goes bad: a value is another one. False if it holds nothing yet."""
-        records = node.machine.inner._store._records
+        records = node.machine.inner.store._records
         if not records:
             return False
         key = node.rng.choice(sorted(records))

@@ -369,7 +369,7 @@ class Oracles:
         self.times.restored(node, index)
         if index > len(self._revisions) or machine.revision != self._revisions[index - 1]:
             raise Violation(f"{node.name} restored revision {machine.revision} from a snapshot at {index}")
-        records = [list(record) for record in machine._store.range(b"\x00", b"\x00").records]
+        records = [list(record) for record in machine.store.range(b"\x00", b"\x00").records]
         if records != self.model.contents(machine.revision):
             raise Violation(f"{node.name} restored {records} from a snapshot at {index}")
         self._check_hash(node, index, machine.digest())
@@ -547,7 +547,7 @@ class Oracles:
         """All of these have applied the same; so they are the same, and are what the model is."""
         for node in nodes:
             self._check_hash(node, node.machine.inner.applied_index, node.machine.inner.digest())
-            store = node.machine.inner._store
+            store = node.machine.inner.store
             records = [list(record) for record in store.range(b"\x00", b"\x00").records]
             if records != self.model.contents():
                 raise Violation(f"{node.name} holds {records}, expected {self.model.contents()}")

@@ -93,7 +93,7 @@ class Stamping:
         found: dict[tuple[int, bytes], Any] = {(row[1][3], row[1][0]): row for row in rows}
         for made, key, record in self._model.changes if following is None else ():
             is_kept = kept is not None and made > kept.floor and (key + b"/").startswith(KEPT_PATH + b"/")
-            if made <= revision and (is_kept or made > machine._store.compact_revision):
+            if made <= revision and (is_kept or made > machine.store.compact_revision):
                 expected = [self._model.at(key, made - 1), record or [key, b"", 0, made, 0, 0]]
                 if found.get((made, key)) != expected:
                     raise Violation(f"{node.name} has row {found.get((made, key))}, expected {expected}")

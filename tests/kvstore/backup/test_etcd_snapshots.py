@@ -36,7 +36,7 @@ def load(file, data, **options):
 
 
 def records(machine):
-    return machine._store.range(b"\0", b"\0").records
+    return machine.store.range(b"\0", b"\0").records
 
 
 def assent(*words):
@@ -111,7 +111,7 @@ def test_with_kept_revisions_the_history_is_the_whole_last_revision_and_no_more(
     restore(GOLDEN / "3.5.snapshot.xz", tmp_path / "n1", "--keep-revisions")
     revision, log = answered("3.5")[0], state_in(tmp_path / "n1")
     deletions = [(key, b"", 0, revision, 0, 0) for key in (b"/many/198", b"/many/199")]
-    assert log.machine._store.history.changes == [(revision, deletions)]
+    assert log.machine.store.history.changes == [(revision, deletions)]
     assert log.ask(protocol.range_body(b"/again", b"", revision=revision - 1))[0] == protocol.COMPACTED
     assert log.put(b"/new")[1] == revision + 1
 

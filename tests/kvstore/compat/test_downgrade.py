@@ -79,7 +79,7 @@ def test_without_checksums_it_equals_the_snapshot_of_cluster_version_4(seed):
 def test_release_0_2_restores_it_whole(path: Path, tmp_path: Path):
     content = path.read_bytes()
     [result] = {downgraded(content, size) for size in (1, 7, len(content))}
-    assert restored([result])._store.digest() == restored([content])._store.digest()
+    assert restored([result]).store.digest() == restored([content]).store.digest()
     done = subprocess.run(
         [sys.executable, "-P", "-c", WRITE_AGAIN],
         env={**os.environ, "PYTHONPATH": str(unpack_program(tmp_path, "0.2.0"))},
@@ -107,7 +107,7 @@ def test_release_0_3_restores_what_it_gets_and_this_version_finds_nothing_missin
         timeout=60,
     )
     assert not done.returncode, done.stderr
-    assert restored([done.stdout])._store.digest() == restored([content])._store.digest()
+    assert restored([done.stdout]).store.digest() == restored([content]).store.digest()
 
 
 def test_a_snapshot_that_ends_before_its_history_is_refused():

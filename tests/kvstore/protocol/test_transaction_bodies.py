@@ -261,12 +261,12 @@ def test_random_transactions_never_raise_and_give_every_replica_the_same(
     one, other = Log(), Log()
     results = other.machine.apply(1, bodies)
     for body, expected in zip(bodies, results, strict=True):
-        before = one.machine._store.digest()
+        before = one.machine.store.digest()
         [result] = one.machine.apply(one.machine.applied_index + 1, [body])
         assert result == expected is not None
         code = msgpack.unpackb(result)[0]
         assert code in protocol.CODE_NAMES
-        assert code == OK or one.machine._store.digest() == before
+        assert code == OK or one.machine.store.digest() == before
     assert one.machine.digest() == other.machine.digest()
     assert one.machine.query(reads) == other.machine.query(reads)
     assert one.machine.digest() == other.machine.digest()

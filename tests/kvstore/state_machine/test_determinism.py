@@ -144,9 +144,9 @@ def test_a_state_that_a_snapshot_does_not_carry_is_noticed(monkeypatch: pytest.M
     snapshot = StoreMachine.snapshot
 
     def without_sessions(machine: StoreMachine) -> object:
-        machine._sessions, kept = machine._sessions.empty(), machine._sessions
+        machine._state.sessions, kept = machine.sessions.empty(), machine.sessions
         pieces = list(snapshot(machine))
-        machine._sessions = kept
+        machine._state.sessions = kept
         return iter(pieces)
 
     log = log_of(1, 200)

@@ -86,23 +86,23 @@ def test_records_that_were_replaced_have_one_bound_for_all_steps(
 
 
 def compacted_before(log: Log) -> None:
-    log.machine._store.compact(DELETED_AT - 1)
+    log.machine.store.compact(DELETED_AT - 1)
 
 
 def compacted_there(log: Log) -> None:
-    log.machine._store.compact(DELETED_AT)
+    log.machine.store.compact(DELETED_AT)
 
 
 def compacted_behind(log: Log) -> None:
     log.put(b"later")
-    log.machine._store.compact(DELETED_AT + 1)
+    log.machine.store.compact(DELETED_AT + 1)
 
 
 def restored_later(log: Log) -> None:
     """A state that knows nothing of that revision any more."""
     other = Log()
     other.apply(*[protocol.put_body(0, 0, 0, b"k", b"v") for _ in range(DELETED_AT + 10)])
-    other.machine._store.compact(DELETED_AT + 5)
+    other.machine.store.compact(DELETED_AT + 5)
     restore_all(log.machine, other.machine.snapshot())
 
 
@@ -120,7 +120,7 @@ def test_what_is_given_up_between_the_steps(
     steps = begun(log)
     assert [next(steps) for _ in range(after)] == [None] * after
     happens(log)
-    while log.machine._store.is_sweeping:
+    while log.machine.store.is_sweeping:
         log.machine.tidy()
     result = result_of(steps)
     if tells_previous is None:
@@ -140,7 +140,7 @@ def test_a_compaction_past_a_revision_that_was_the_oldest_already_is_noticed(ful
     steps = begun(log)
     assert [next(steps) for _ in range(after)] == [None] * after
     compacted_behind(log)
-    while log.machine._store.is_sweeping:
+    while log.machine.store.is_sweeping:
         log.machine.tidy()
     assert result_of(steps)[0] == COMPACTED
 

@@ -195,7 +195,7 @@ def test_a_page_of_the_history_looks_at_no_more_versions_than_revisions() -> Non
         log.delete(b"k00000", b"k00010")
         for number in range(10):
             log.put(b"k%05d" % number)
-    history = log.machine._store.history
+    history = log.machine.store.history
     page = history.read(b"z", b"", 102, 1 << 20, 100)
     assert page is not None and page.more and page.revisions == [(156, [])]
 
@@ -234,7 +234,7 @@ def test_an_answer_in_steps_is_what_a_dumb_store_has(
         asked = [(span, revision) for span in spans for revision in range(1, dumb.revision + 1)]
         steps = [
             long_range_reads.range_in_steps(
-                lambda: log.machine._store, log.machine._reads.counts, [16, *span, limit, revision, flags]
+                lambda: log.machine.store, log.machine._reads.counts, [16, *span, limit, revision, flags]
             )
             for span, revision in asked
         ]

@@ -74,7 +74,7 @@ def test_a_snapshot_has_the_checksums_of_its_moment_and_they_go_with_their_resul
     slices, digest = log.machine.snapshot(), log.machine.digest()
     log.apply(*(claim_body(session, each, max(1, each - each % step), b"b") for each in range(2, 101)))
     assert restored(slices).digest() == digest
-    assert [*log.machine._sessions._sessions[session].checksums] == [100]
+    assert [*log.machine.sessions._sessions[session].checksums] == [100]
 
 
 def test_the_checksum_ignores_the_three_numbers_however_they_are_encoded():

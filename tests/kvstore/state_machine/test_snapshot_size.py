@@ -27,4 +27,4 @@ def test_a_snapshot_is_within_its_bounds(value_bytes):
             for machine in (log.machine, restored):
                 least_bytes, most_bytes = machine.snapshot_bounds()
                 assert least_bytes <= len(content) <= most_bytes
-                assert machine._store.older_size()[0] == sum(map(len, machine._store._older.values()))
+                assert machine.store.older_size()[0] == sum(map(len, machine.store._older.values()))

@@ -88,7 +88,7 @@ def test_a_range_can_be_read_at_each_revision_that_is_kept() -> None:
     assert keys_only == [0, 5, 2, True, [[b"a", b"", 2, 4, 2, 0]]]
     assert log.ask(body(b"b", revision=5))[:3] == log.ask(body(b"b"))[:3] == [0, 5, 0]
     assert log.ask(body(b"a", revision=1))[2] == 0
-    log.machine._store.compact(4)
+    log.machine.store.compact(4)
     assert log.ask(body(*everything, revision=4))[2] == 2
     past = log.ask(body(b"a", revision=3))
     assert past == [protocol.COMPACTED, "required revision has been compacted", 4]
@@ -381,7 +381,7 @@ def test_a_log_in_which_every_command_comes_twice_leaves_the_same_store(seed: in
         plain.apply(body)
         at_once.apply(body, *[body] * (at_once.machine.applied_index >= 3))
     afterwards.apply(*log, *log[3:])
-    states = {one.machine._store.digest() for one in (plain, at_once, afterwards)}
+    states = {one.machine.store.digest() for one in (plain, at_once, afterwards)}
     assert len(states) == 1
     assert plain.machine.revision > 50
 

@@ -144,7 +144,7 @@ def with_long_revisions() -> Log:
 
 def test_a_page_of_the_history_ends_before_a_long_revision() -> None:
     """It went on into it: one page was as much as two may be."""
-    history = with_long_revisions().machine._store.history
+    history = with_long_revisions().machine.store.history
     page = history.read(*ALL, 2900, 1 << 30, 1000)
     assert page is not None and page.more and page.revisions[-1][0] == 3001
     page = history.read(*ALL, 3002, 1 << 30, 1000)
@@ -194,7 +194,7 @@ def test_a_snapshot_begins_without_a_look_at_each_session() -> None:
         for number in range(count):
             session_id = log.open_session(b"%016d" % number)
             log.apply(protocol.put_body(session_id, 1, 1, b"k", b"v"))
-        costs.append(calls_of(log.machine._sessions.frozen))
+        costs.append(calls_of(log.machine.sessions.frozen))
     assert costs[0] == costs[1]
 
 
@@ -202,15 +202,15 @@ def test_of_sessions_a_snapshot_has_those_of_its_moment_and_nothing_is_kept_for_
     log = Log()
     ids = [log.open_session(b"%016d" % number) for number in range(4)]
     log.apply(*[protocol.put_body(session_id, 1, 1, b"k", b"v") for session_id in ids])
-    expected = list(log.machine._sessions.frozen())
-    first, second = log.machine._sessions.frozen(), log.machine._sessions.frozen()
+    expected = list(log.machine.sessions.frozen())
+    first, second = log.machine.sessions.frozen(), log.machine.sessions.frozen()
     reading = iter(first)
     read_so_far = [next(reading)]
     log.apply(*[protocol.put_body(session_id, 2, 2, b"k", b"v") for session_id in ids])
     log.apply(protocol.close_session_body(ids[3], 3, 2), protocol.open_session_body(b"x" * 16))
     assert read_so_far + list(reading) == list(second) == expected
     del first, second, reading
-    assert log.machine._sessions._readers == []
+    assert log.machine.sessions._readers == []
 
 
 def test_the_end_of_a_restored_snapshot_looks_at_no_revision() -> None:
@@ -286,11 +286,11 @@ def test_a_state_that_was_replaced_is_given_up_as_a_whole_and_in_small_parts(
     machine = other.machine
     session_id = other.open_session()
     for number in range(200):
-        machine._store.put(b"k%d" % (number % 2 or number), Freed(bytes(10 * deferred_freeing.ITEM_BYTES)), 7)
+        machine.store.put(b"k%d" % (number % 2 or number), Freed(bytes(10 * deferred_freeing.ITEM_BYTES)), 7)
         other.apply(protocol.put_body(session_id, number + 1, 1, b"often", b"v", lease=0))
         other.open_session(b"%016d" % number)
-    machine._store.take_changes()
-    sessions, leased = machine._sessions, machine._store._leased
+    machine.store.take_changes()
+    sessions, leased = machine.sessions, machine.store._leased
     results = sessions._sessions[session_id].results
     tables: list[Collection[object]] = [sessions._sessions, sessions._by_nonce, leased[7], results]
     sizes = [sum(map(len, tables))]

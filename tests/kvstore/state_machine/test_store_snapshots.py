@@ -93,12 +93,12 @@ def test_the_same_state_gives_the_same_bytes_whether_or_not_its_memory_was_given
         if machine is held:
             reader = machine.snapshot()
             next(reader)
-        machine._store.compact(machine.revision - 100)
+        machine.store.compact(machine.revision - 100)
         if machine is plain:
-            machine._store.is_sweeping = False  # it never gets to it
+            machine.store.is_sweeping = False  # it never gets to it
         for index in range(500, 520):
             machine.apply(index + 1, [protocol.put_body(0, 0, 0, b"k", b"v")])
-    assert busy._store.history_bytes < plain._store.history_bytes == held._store.history_bytes
+    assert busy.store.history_bytes < plain.store.history_bytes == held.store.history_bytes
     contents = {b"".join(machine.snapshot()) for machine in (plain, busy, held)}
     assert len(contents) == len({machine.fingerprint() for machine in (plain, busy, held)}) == 1
     assert restored(list(contents)).fingerprint() == plain.fingerprint()
@@ -119,8 +119,8 @@ def test_a_snapshot_of_damaged_memory_ends_before_its_last_piece() -> None:
     log = Log()
     for number in range(300):
         log.put(b"/%03d" % number, bytes(1000))
-    key, value, *numbers = log.machine._store._records[b"/150"]
-    log.machine._store._records[b"/150"] = (key, b"\1" + value[1:], *numbers)  # type: ignore[assignment]
+    key, value, *numbers = log.machine.store._records[b"/150"]
+    log.machine.store._records[b"/150"] = (key, b"\1" + value[1:], *numbers)  # type: ignore[assignment]
     pieces: list[bytes] = []
     with pytest.raises(StateDamaged, match="revision 301"):
         pieces.extend(log.machine.snapshot())
@@ -156,16 +156,16 @@ def test_what_was_compacted_is_given_back_by_commands_and_by_reads() -> None:
     for reads in (False, True):
         log = Log()
         log.apply(*[protocol.put_body(0, 0, 0, b"a", b"v")] * 5000)
-        before = log.machine._store.history_bytes
-        log.machine._store.compact(5001)
+        before = log.machine.store.history_bytes
+        log.machine.store.compact(5001)
         steps = 0
-        while log.machine._store.is_sweeping:
+        while log.machine.store.is_sweeping:
             if reads:
                 log.ask(protocol.range_body(b"a"))
             else:
                 log.apply(None)
             steps += 1
-        assert 3 < steps < 20 and log.machine._store.history_bytes < before // 1000
+        assert 3 < steps < 20 and log.machine.store.history_bytes < before // 1000
 
 
 def test_a_retry_across_a_restored_snapshot_is_no_second_write() -> None:
@@ -180,7 +180,7 @@ def test_a_retry_across_a_restored_snapshot_is_no_second_write() -> None:
     [other_result] = other.apply(protocol.put_body(session_id, 2, 2, b"a", b"2"))
     assert other_result[:2] == [0, 3]
     assert (
-        other.machine._sessions._remembered_bytes == len(msgpack.packb(other_result)) + RESULT_OVERHEAD_BYTES
+        other.machine.sessions._remembered_bytes == len(msgpack.packb(other_result)) + RESULT_OVERHEAD_BYTES
     )
 
 
@@ -247,7 +247,7 @@ def test_history_before_a_restored_snapshot_is_there_and_goes_on_after_it() -> N
     for number in range(20):
         log.put(b"%d" % (number % 3), b"%d" % number)
         log.delete(b"%d" % (number % 7), b"2")
-    log.machine._store.compact(9)
+    log.machine.store.compact(9)
     other = Log()
     restore_all(other.machine, log.machine.snapshot())
     for one in (log, other):
@@ -359,7 +359,7 @@ def test_the_state_before_a_restored_one_is_given_up_bit_by_bit(monkeypatch: pyt
     for number in range(400):
         other.put(b"/%03d" % (number % 200), b"old")
     other.apply(protocol.delete_body(0, 0, 0, b"/0", b"/1"))
-    old = other.machine._store
+    old = other.machine.store
     tables: list[Any] = [
         old._records,
         old._older,

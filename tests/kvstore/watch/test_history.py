@@ -40,7 +40,7 @@ def test_history_below_the_compacted_revision_is_refused_with_that_revision() ->
     log = Log()
     for _ in range(50):
         log.put(b"k")
-    log.machine._store.compact(42)
+    log.machine.store.compact(42)
     result = log.ask(protocol.watch_history_body(b"k", start_revision=2))
     assert result[:2] == [protocol.COMPACTED, "required revision has been compacted"]
     oldest = result[2]

@@ -73,7 +73,7 @@ def test_the_history_has_the_same_and_nothing_where_it_is_compacted() -> None:
         log.put(b"/app/a", b"%d" % number)  # revisions 2 to 6
     asked = protocol.watch_history_body(*APP, start_revision=4, flags=PREV_KV)
     assert values_before(log.ask(asked)) == [b"1", b"2", b"3"]
-    reader = log.machine._store.frozen()  # while somebody reads what was, nothing is swept
+    reader = log.machine.store.frozen()  # while somebody reads what was, nothing is swept
     log.apply(protocol.compact_body(0, 0, 0, 4))
     assert values_before(log.ask(asked)) == [None, b"2", b"3"]
     del reader

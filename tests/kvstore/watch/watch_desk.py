@@ -74,7 +74,7 @@ class WatchDesk(Desk):
 
     def compact(self, revision: int, names: str = "abc") -> None:
         for name in names:
-            self.machines[name]._store.compact(revision)
+            self.machines[name].store.compact(revision)
 
     def catch_up(self, name: str) -> None:
         machine = self.machines[name]

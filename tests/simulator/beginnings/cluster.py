@@ -166,7 +166,7 @@ class ListedCluster(Cluster):
         self._links[node.name].send(protocol.encode_request(kind, next(self.ledger.moments), 800, [body]))
 
     def contents_of(self, node: SimulatedNode) -> dict[bytes, bytes]:
-        return {key: value for key, value, *_ in node.machine.inner._store.range(b"\0", b"\0").records}
+        return {key: value for key, value, *_ in node.machine.inner.store.range(b"\0", b"\0").records}
 
     def new_machine(self) -> StoreMachine:
         return StoreMachine(WatchHub(1))

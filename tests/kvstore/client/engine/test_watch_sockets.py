@@ -106,7 +106,7 @@ def test_a_compacted_start_is_an_error_of_the_call() -> None:
     with FakeCluster(1) as cluster, Client(cluster.endpoints) as client:
         for number in range(20):
             client.put(f"/{number}", "v")
-        cluster.do(lambda: cluster.nodes["n1"].machine._store.compact(17))
+        cluster.do(lambda: cluster.nodes["n1"].machine.store.compact(17))
         with pytest.raises(errors.Compacted) as caught:
             client.watch("/", prefix=True, start_revision=3)
         assert caught.value.compact_revision == 17
@@ -180,7 +180,7 @@ def test_an_asyncio_watch_that_cannot_begin_says_why() -> None:
             async with AsyncClient(cluster.endpoints) as client:
                 for number in range(20):
                     await client.put(f"/{number}", "v")
-                cluster.do(lambda: cluster.nodes["n1"].machine._store.compact(17))
+                cluster.do(lambda: cluster.nodes["n1"].machine.store.compact(17))
                 with pytest.raises(errors.Compacted):
                     await client.watch("/", prefix=True, start_revision=3)
                 cluster.mute("n1")

@@ -135,11 +135,11 @@ def test_a_restored_store_shares_the_records_that_have_not_changed():
     cluster = MemoryCluster(1, 1)
     put(cluster, cluster.leader(), b"old", bytes(1000))
     machine = cluster.systems["n1"]._by_name["applier"].actor._store
-    record, restorer = machine._store._records[b"old"], machine.restorer()
+    record, restorer = machine.store._records[b"old"], machine.restorer()
     restorer.feed(b"".join(machine.snapshot()))
-    old = machine._store
+    old = machine.store
     restorer.finish()
-    assert machine._store is not old and machine._store._records[b"old"] is record
+    assert machine.store is not old and machine.store._records[b"old"] is record
 
 
 def test_other_programs_stop_puts_only_if_no_majority_has_room():

@@ -47,14 +47,14 @@ def test_what_counts_is_the_same_whichever_way_the_store_came_about() -> None:
             log.delete(key)
         else:
             log.delete(*prefix_range(key))
-        store = log.machine._store
+        store = log.machine.store
         assert store.data_bytes == sum(len(name) + len(record[1]) for name, record in store._records.items())
     restorer = restored.machine.restorer()
     for piece in log.machine.snapshot():
         restorer.feed(piece)
     restorer.finish()
-    assert restored.machine._store.data_bytes == log.machine._store.data_bytes
-    assert restored.machine._store._versions.size_bytes == log.machine._store._versions.size_bytes
+    assert restored.machine.store.data_bytes == log.machine.store.data_bytes
+    assert restored.machine.store._versions.size_bytes == log.machine.store._versions.size_bytes
 
 
 def test_the_alarm_is_on_while_the_store_is_too_large_and_says_why() -> None:

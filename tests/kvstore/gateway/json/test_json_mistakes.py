@@ -64,7 +64,7 @@ class Node:
 
     def _state(self):
         """Leaves out what time changes. No key of these tests is attached to a lease that expires."""
-        return self._machine.revision, self._machine._store.range(b"\0", b"\0").records
+        return self._machine.revision, self._machine.store.range(b"\0", b"\0").records
 
 
 def spoil(rng, request):
