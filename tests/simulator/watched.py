@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 Execute = Callable[[list[Any]], bytes]
-ApplyPuts = Callable[[int, Sequence[bytes | None], int], Sequence[bytes]]
+ApplyPuts = Callable[[int, Sequence[bytes | None]], Sequence[bytes]]
 
 
 def _by_chance(rng: Random, share: float, is_time_up: Callable[[], bool]) -> bool:
@@ -154,8 +154,8 @@ class WatchedMachine:
         """Those that are applied together, too."""
         node = self._node
 
-        def timed(first_index: int, bodies: Sequence[bytes | None], put_bytes: int) -> Sequence[bytes]:
-            results = apply_puts(first_index, bodies, put_bytes)
+        def timed(first_index: int, bodies: Sequence[bytes | None]) -> Sequence[bytes]:
+            results = apply_puts(first_index, bodies)
             for _ in results:
                 node.clock.busy_seconds += seconds
                 node.applied_seconds += seconds

@@ -30,7 +30,7 @@ from kvstore.protocol_codes import (
     SWITCH_RULES,
     TELL_TIME,
 )
-from kvstore.state_machine.state_machine import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
+from kvstore.state_machine.apply_budget import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
 from tests.kvstore.state_machine.machine_log import Log
 
 GET = (protocol.RANGE, b"k", b"", 0, 0, 0)
