@@ -251,7 +251,7 @@ class Cluster:
         assert isinstance(gateway, GatewayActor) and isinstance(applier, StoreApplier)
         assert isinstance(replication, ReplicationActor)
         if guard is None:
-            applier._watch_port = Port(transport.has_subscriber)
+            applier._admission.port = Port(transport.has_subscriber)
         node.core, node.applier, node.gateway = replication._core, applier, gateway
         node.core.config = bounds_of(node.core.config, swarm)
         node.witness = Witness(self.ledger, node.data, node.core, self.trace)
