@@ -2,7 +2,7 @@
 
 from kvstore import protocol
 from kvstore.gateway.alarms.memory_alarm import MemoryJudge
-from kvstore.node import store_applier
+from kvstore.node import memory_policy
 from kvstore.process.memory_limit import Memory
 from raft.applier.snapshots import SnapshotExchange
 from tests.harness.memory_cluster import MemoryCluster
@@ -102,7 +102,7 @@ def lagging():
 
 
 def test_a_store_makes_room_for_a_snapshot_and_is_neither_read_nor_compared_meanwhile(monkeypatch, caplog):
-    monkeypatch.setattr(store_applier, "MIN_DROPPED_BYTES", 1)
+    monkeypatch.setattr(memory_policy, "MIN_DROPPED_BYTES", 1)
     held, feed = [], SnapshotExchange.feed
     monkeypatch.setattr(SnapshotExchange, "feed", lambda *given: held.append(given))
     cluster, leader, gauge = lagging()
@@ -127,7 +127,7 @@ def test_a_delete_brings_puts_back_if_the_memory_became_full_while_the_store_was
     cluster.run(1.0)
     applier, judge = cluster.systems["n3"]._by_name["applier"].actor, MemoryJudge()
     applier._drop_store()
-    assert judge.judge(924 * MIB, 100 * MIB, applier.stored_bytes()).is_full
+    assert judge.judge(924 * MIB, 100 * MIB, applier.memory.stored_bytes()).is_full
     assert not judge.judge(924 * MIB, 100 * MIB, MIB).is_full
 
 
