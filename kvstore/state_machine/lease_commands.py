@@ -123,8 +123,7 @@ class LeaseCommands:
         return _pack((OK, self._state.store.revision, deleted))
 
     def _keep_alive(self, command: list[Any]) -> bytes:
-        renew, index = self._state.leases.renew, self.index
-        renewed = [renew(lease, index) for lease in command[FIRST_ARGUMENT:]]
+        renewed = [self._state.leases.renew(lease, self.index) for lease in command[FIRST_ARGUMENT:]]
         return _pack((OK, self._state.store.revision, renewed))
 
     def _tick(self, command: list[Any]) -> bytes:

@@ -29,5 +29,5 @@ def test_a_node_that_seems_full_first_returns_what_it_has_freed(
     monkeypatch.setattr(headroom, "ctypes", SimpleNamespace(CDLL=lambda _: library))
     gauge = SimpleNamespace(read=lambda: Memory(own[-1], 256 * MIB - own[-1]))
     applier = Mock(returns_memory_in_steps=lambda: is_in_steps)
-    sources = _make_sources(applier, MemoryNetwork().transport(), gauge)
+    sources = _make_sources(applier, Mock(), MemoryNetwork().transport(), gauge)
     assert sources.memory().own_bytes == judged_mib * MIB

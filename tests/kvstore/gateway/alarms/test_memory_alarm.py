@@ -127,7 +127,7 @@ def test_a_delete_brings_puts_back_if_the_memory_became_full_while_the_store_was
     cluster.run(1.0)
     applier, judge = cluster.systems["n3"]._by_name["applier"].actor, MemoryJudge()
     applier._drop_store()
-    assert judge.judge(924 * MIB, 100 * MIB, applier.memory.stored_bytes()).is_full
+    assert judge.judge(924 * MIB, 100 * MIB, applier.stored_bytes()).is_full
     assert not judge.judge(924 * MIB, 100 * MIB, MIB).is_full
 
 
