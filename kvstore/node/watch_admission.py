@@ -22,9 +22,8 @@ class WatchAdmission:
     def __init__(
         self, machine: StoreMachine, port: Port, publish: Callable[[list[Frame]], None], *, has_keys: bool
     ) -> None:
-        self._store = machine
+        self._store, self._publish = machine, publish
         self.port, self.channels = port, Port()
-        self._publish = publish
         self._sweep_at = 0.0
         user_of = self._user_of if has_keys else None
         self.watchers = Watchers(

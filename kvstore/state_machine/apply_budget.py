@@ -14,7 +14,7 @@ MAX_RESULTS_BYTES: Final = 4 << 20  # apply_some() stops once its results have r
 
 
 class ApplyBudget:
-    """Owned by one state machine. An entry is charged last, after the extra work that it has caused."""
+    """Owned by one state machine. It subtracts extra work from `left_bytes`, and then charges the entry."""
 
     def __init__(self) -> None:
         self.begin(watches=0)
@@ -32,9 +32,6 @@ class ApplyBudget:
     def use_up(self) -> None:
         self.is_used_up = True
 
-    def charge(self, size_bytes: int) -> None:
-        self.left_bytes -= size_bytes
-
     def charge_transaction(self, touched_bytes: int, looked_at: int, changed: int) -> None:
         self.left_bytes -= touched_bytes + looked_at * _KEY_BYTES + changed * self.put_bytes
 
@@ -42,4 +39,5 @@ class ApplyBudget:
         """`size_bytes` includes the results."""
         self._result_bytes += result_bytes
         self.left_bytes -= size_bytes
-        self.is_used_up |= self.left_bytes < 0
+        if self.left_bytes < 0:
+            self.is_used_up = True

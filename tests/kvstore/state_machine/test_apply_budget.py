@@ -5,7 +5,7 @@ from kvstore.state_machine.apply_budget import FEW_WATCHES, MAX_RESULTS_BYTES, U
 
 def test_extra_work_counts_with_its_entry():
     budget = ApplyBudget()
-    budget.charge(UNASKED_BYTES - 10)
+    budget.left_bytes -= UNASKED_BYTES - 10
     budget.charge_entries(10, 0)
     assert not budget.is_used_up
     budget.charge_entries(1, 0)
