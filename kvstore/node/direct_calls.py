@@ -1,4 +1,4 @@
-"""The calls that `wiring.py` lets the actors of one thread make without a message, by who answers them."""
+"""The calls that `wiring.py` lets the actors of one thread make without a message, grouped by callee."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ class ApplyBudget:
         self.begin(watches=0)
 
     def begin(self, watches: int) -> None:
-        """Begins a batch, in which one change concerns at most so many watches."""
+        """Begins a batch, in which one change concerns at most this many watches."""
         self.put_bytes = _KEY_BYTES * (1 + watches // FEW_WATCHES)  # the fixed cost of a put
         self.left_bytes, self.is_used_up, self._result_bytes = UNASKED_BYTES, False, 0
 
