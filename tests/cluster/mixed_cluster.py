@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
+from kvstore.client import Client
 from tests.harness.encrypted_cluster import KeyedCluster
 
 WAIT_SECONDS = 60.0
@@ -40,3 +45,23 @@ class MixedCluster(KeyedCluster):
         )
         self.start(name)
         self.wait_until_caught_up(name, WAIT_SECONDS)
+
+    @contextmanager
+    def load(self, key: str) -> Iterator[list[str]]:
+        """Puts rising numbers during the block, and yields the list of them. A failed put fails the block."""
+        values: list[str] = []
+        is_over = threading.Event()
+
+        def put_numbers() -> None:
+            with Client(self.endpoints, keys=self.client_keys(), timeout_seconds=WAIT_SECONDS) as client:
+                while not is_over.wait(0.02):
+                    client.put(key, str(len(values)))
+                    values.append(str(len(values)))
+
+        with ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(put_numbers)
+            try:
+                yield values
+            finally:
+                is_over.set()
+                writer.result()

@@ -22,9 +22,11 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.key_files import write_client_keys
+from tests.cluster.mixed_cluster import MixedCluster
 from tests.docs.tour import COMMAND_SECONDS, environment
+from tests.golden.releases import unpack_program
 from tests.harness.encrypted_cluster import KeyedCluster
-from tests.harness.process_cluster import ProcessCluster
+from tests.harness.process_cluster import ROOT, ProcessCluster
 
 pytestmark = pytest.mark.full
 
@@ -126,3 +128,54 @@ def test_the_programs_in_javascript(project, cluster):
     listed, *events = map(json.loads, lines)
     assert (listed["type"], [each["value"] for each in listed["items"]]) == ("list", ["30"])
     assert [(each["type"], each["key"], each["value"]) for each in events] == CHANGES
+
+
+HOLDER_IN_PYTHON = """
+with lock("/locks/held"):
+    follow("/app/")
+"""
+HOLDER_IN_JAVASCRIPT = """
+import { follow, lock } from "./plain_zeromq.mjs";
+
+await lock("/locks/held", async () => {
+  for await (const { type, key, value } of follow("/app/"))
+    console.log(type === "list" ? "all keys:" : `${type} ${key} ${value}`);
+});
+"""
+
+
+@pytest.fixture
+def old_cluster(tmp_path):
+    cluster = MixedCluster(tmp_path / "cluster", unpack_program(tmp_path / "released", "1.0.0"))
+    cluster.arguments += PATIENT
+    with cluster:
+        yield cluster
+
+
+def check_holder_through_an_upgrade(command, code, cluster):
+    with (
+        Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=COMMAND_SECONDS) as client,
+        running(command, code, cluster) as printed,
+    ):
+        first = len(printed("all keys:"))
+        [held] = client.prefix("/locks/held/").items
+        with cluster.load("/app/count") as values:
+            for name in cluster.names:
+                cluster.replace(name, ROOT)
+        client.put("/app/last", "")
+        assert printed("/app/last")[first:] == [
+            *(f"put /app/count {each}" for each in values),
+            "put /app/last ",
+        ]
+        assert client.prefix("/locks/held/").items == [held]
+
+
+def test_a_program_in_python_keeps_its_lock_and_misses_no_change_in_an_upgrade(tmp_path, old_cluster):
+    code = "\n".join(programs("python")[1:]).removesuffix('follow("/app/")\n') + HOLDER_IN_PYTHON
+    check_holder_through_an_upgrade([sys.executable, "-u", tmp_path / "holder.py"], code, old_cluster)
+
+
+@pytest.mark.skipif(shutil.which("npm") is None, reason="Node.js is not installed")
+def test_a_program_in_javascript_keeps_its_lock_and_misses_no_change_in_an_upgrade(project, old_cluster):
+    (project / "plain_zeromq.mjs").write_text(pointed_at(old_cluster, released("examples/plain_zeromq.mjs")))
+    check_holder_through_an_upgrade(["node", project / "holder.mjs"], HOLDER_IN_JAVASCRIPT, old_cluster)
