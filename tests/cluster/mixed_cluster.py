@@ -65,3 +65,15 @@ class MixedCluster(KeyedCluster):
             finally:
                 is_over.set()
                 writer.result()
+
+
+def check_states(cluster: MixedCluster) -> None:
+    """All nodes have the same records, and never found that their states differ."""
+    states = []
+    for name in cluster.names:
+        cluster.wait_until_caught_up(name)
+        status = cluster.status(name)
+        assert status and status["fenced"] is None and not status["divergence"]
+        with Client(cluster.client_endpoints[name], keys=cluster.client_keys()) as client:
+            states.append(client.prefix("/", consistency="local", timeout_seconds=WAIT_SECONDS).items)
+    assert states[0] and states[0] == states[1] == states[2]

@@ -6,8 +6,7 @@ import pytest
 import zmq
 
 from kvstore.client import Client
-from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster
-from tests.cluster.test_rolling_upgrade import check_states
+from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster, check_states
 from tests.golden.releases import unpack_program
 from tests.harness.process_cluster import ROOT
 

@@ -26,7 +26,7 @@ from kvstore.client import Client, PermissionDenied, QuotaExceeded
 from kvstore.client.ops.upkeep import set_time_steps
 from kvstore.protocol_codes import CLUSTER_VERSION
 from tests.cluster import steady_client
-from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster
+from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster, check_states
 from tests.golden.releases import LAST_CLUSTER_VERSION, UPGRADABLE, unpack_program
 from tests.harness.process_cluster import ROOT
 from tests.harness.waiting import wait_for
@@ -276,15 +276,3 @@ def check_results(client: Client, results: list[dict[str, Any]]) -> None:
         assert values == list(range(1, len(values) + 1)), f"{key}: an addition was lost, or made twice"
         item = client.get(key)
         assert item and int(item.value) == item.version == len(values)
-
-
-def check_states(cluster: MixedCluster) -> None:
-    """All nodes have the same records, and never found that their states differ."""
-    states = []
-    for name in cluster.names:
-        cluster.wait_until_caught_up(name)
-        status = cluster.status(name)
-        assert status and status["fenced"] is None and not status["divergence"]
-        with Client(cluster.client_endpoints[name], keys=cluster.client_keys()) as client:
-            states.append(client.prefix("/", consistency="local", timeout_seconds=WAIT_SECONDS).items)
-    assert states[0] and states[0] == states[1] == states[2]
