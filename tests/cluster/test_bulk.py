@@ -26,8 +26,7 @@ MAX_IN_A_RUN = {
     BYTES: LARGE_VALUES * LARGE_VALUE_BYTES // 2,
 }
 WAIT_SECONDS = 20.0
-# Only ends a watch that hangs. Nodes that count need seconds for each page with 20 000 deletes, and on a busy
-# machine the watchers ask for it several times.
+# Only ends a watch that hangs. Nodes that count need seconds for each page with 20 000 deletes.
 HANG_SECONDS = 180.0
 
 
@@ -91,6 +90,10 @@ def test_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path, monkeypat
     hundred megabytes, while others write: no run of an actor does much, so no heartbeat waits long."""
     # A watcher would take a node that counts for dead, and begin its page again at another.
     monkeypatch.setattr(protocol, "WATCH_SILENCE_SECONDS", HANG_SECONDS)
+    # Nor may it give up a page. Unlike a real node, one that counts finishes every page, however late, so the
+    # pages that nobody waits for would make the next ones late, too.
+    for module in ("watch", "watch_queues"):
+        monkeypatch.setattr(f"kvstore.client.engine.{module}.PAGE_SECONDS", HANG_SECONDS)
     with (
         CountedCluster(tmp_path, arguments=ARGUMENTS) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
