@@ -34,6 +34,7 @@ jobs:
           - make campaign NAME=chaos MINUTES=20
           - make campaign NAME=chaos MINUTES=20 CLUSTER=1
           - make campaign NAME=zeromq
+          - make campaign NAME=upgrades
           - make campaign NAME=endurance
           - make campaign NAME=disasters
           - make campaign NAME=s3
