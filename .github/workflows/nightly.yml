@@ -1,4 +1,5 @@
-# The campaigns. Those that judge a speed are not here, because a shared runner has no steady one.
+# The campaigns. Those that judge a speed, such as `slow` and `crowd`, are not here, because a shared runner
+# has no steady one.
 # Nor are the campaigns `move`, `engines` and `guest`. They take etcd, Docker, systemd and a kernel from the
 # machine's mirror of Debian, and a runner has none.
 name: Nightly
@@ -59,6 +60,8 @@ jobs:
             packages: prometheus
           - command: make campaign NAME=model
             packages: spin
+          - command: make campaign NAME=balancer
+            packages: haproxy
           - command: make campaign NAME=django
             packages: postgresql
           - command: make campaign NAME=patroni

@@ -54,15 +54,25 @@ campaign-service: $(VENV)/.test
 campaign-outages: $(VENV)/.test
 	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
-## [MINUTES=30] [SEED=N] Late answers, slow disks, CPU quotas and crowds: calls succeed, and leases stay;
+## [MINUTES=30] [SEED=N] Late answers, slow disks and CPU quotas: calls succeed, and leases stay;
 ## needs namespaces, golang-go and golang-etcd-server-dev
 campaign-slow: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.slow --minutes $(or $(MINUTES),30) $(if $(SEED),--seed $(SEED))
+
+## [MINUTES=10] [SEED=N] The checks of slow, while a crowd of clients starts or reconnects under a CPU
+## quota; fails for a known fault; needs namespaces, golang-go and golang-etcd-server-dev
+campaign-crowd: $(VENV)/.test
+	$(BIN)/python -m tests.campaigns.slow --kind crowd --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED))
 
 ## [MINUTES=15] [SEED=N] The example for plain ZeroMQ and the package for Node.js,
 ## while nodes and clients fail; needs namespaces and npm
 campaign-zeromq: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.zeromq --minutes $(or $(MINUTES),15) $(if $(SEED),--seed $(SEED))
+
+## [SEED=N] The Python client, the package for Node.js and the example for plain ZeroMQ behind HAProxy,
+## while nodes fail and restart; about 15 minutes; needs namespaces, npm and Debian's package haproxy
+campaign-balancer: $(VENV)/.test
+	$(BIN)/python -m tests.campaigns.balancer $(if $(SEED),--seed $(SEED))
 
 ## [FIRST=1] [MINUTES=15] Nodes under a hard limit of memory are restarted, rebuilt, filled and emptied
 campaign-memory: $(VENV)/.test

@@ -13,6 +13,7 @@ ENTRIES = {name: text for text, name in re.findall(r"(?m)((?:^#.*\n)+)campaign-(
 LEFT_OUT = ("figures", "mutation")  # these measure, and give no verdict
 OPTIONS = {
     "slow": "MINUTES=30",
+    "crowd": "SEED=334340",  # known to fail; new seeds could pass by luck, and hide the fault
     "endurance": "MINUTES=120",
     "disasters": "DISASTERS=15 STORIES=5",
     "forming": "SEEDS=10",
@@ -22,15 +23,17 @@ OPTIONS = {
 }
 # Programs that make does not install, and the runs that need them.
 NEEDS = {
-    "ip": "lab chaos chaos-cluster service slow zeromq forming endurance kubernetes chart engines guest",
+    "ip": "lab chaos chaos-cluster service slow crowd zeromq balancer forming endurance kubernetes chart "
+    "engines guest",
     "micromamba": "s3 kubernetes move chart engines guest celery pythons",
     "cc": "model servers",
     "spin": "model",
-    "npm": "zeromq",
+    "npm": "zeromq balancer",
+    "haproxy": "balancer",
     "openssl": "endurance",
     "patroni": "patroni",
     "pg_ctlcluster": "patroni django",
-    "go": "slow move growth",
+    "go": "slow crowd move growth",
     "mmdebstrap": "engines guest",
     "qemu-system-x86_64": "guest",
     "ssh": "guest",

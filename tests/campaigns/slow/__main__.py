@@ -1,8 +1,10 @@
 """Checks that a slow cluster is only slow. Each seed is one trial. The logs of a failure stay.
 
 Programs write, watch, and hold leases, locks and jobs. Some clusters are encrypted, and in some trials more
-programs and a proxy start during the slowness. A crowd starts beside 20 holders of locks, and the nodes may
-stall for 2.5 s as it arrives.
+programs and a proxy start during the slowness.
+
+No seed draws a crowd, whose known fault would hide other failures. `--kind crowd` is the campaign `crowd`.
+A crowd starts beside 20 holders of locks, and the nodes may stall for 2.5 s as it arrives.
 
 Timeouts and TTLs are five times the delay, and at least 10 s. A slow sync counts twice, because a write also
 waits for the sync that is under way. A program that connects during a delay gets three times as long, and

@@ -8,6 +8,8 @@ from typing import Any
 
 # The unit of each kind's size.
 KINDS = {"delay": "s", "network": "s", "sync": "s", "read": "MiB/s", "quota": "cores", "crowd": "cores"}
+# The campaign `slow` draws from these. The campaign `crowd` forces its kind.
+DRAWN_KINDS = ("delay", "delay", "network", "sync", "sync", "read", "quota")
 PROGRAMS = ("blocking", "async", "go", "plain")
 PLACES = ("all", "leader", "follower")
 ARRIVALS = ("starts", "reconnects")
@@ -62,7 +64,8 @@ class Trial:
 def draw(seed: int, **forced: Any) -> Trial:
     """Returns the trial of a seed. Forced fields replace the drawn ones, and change no other draw."""
     rng = Random(seed)
-    kind = rng.choice(["delay", "delay", "network", "sync", "sync", "read", "quota", "crowd", "crowd"])
+    # Up to 1.1, the last two places drew a crowd. They stay, so that recorded seeds name the same trials.
+    kind = rng.choice([*DRAWN_KINDS, None, None]) or Random(f"kind of {seed}").choice(DRAWN_KINDS)
     kind = forced.get("kind", kind)
     severity = min(1.0, 1.2 * rng.random())  # one trial in six is at the limit of the promise
     mildest, worst = {

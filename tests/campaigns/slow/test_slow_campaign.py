@@ -15,7 +15,8 @@ from tests.campaigns.slow.world import Product, play
 from tests.lab.records import Call, Hold, Round, read_round
 from tests.simulator.history import Seen
 
-TRIALS = [draw(seed) for seed in range(300)]
+DRAWN = [draw(seed) for seed in range(300)]
+TRIALS = DRAWN + [draw(seed, kind="crowd") for seed in range(100)]
 WATCH = "the watch go.0"
 
 
@@ -40,7 +41,24 @@ def test_programs_wait_five_times_the_delay_and_the_slowness_outlasts_a_lease():
 def test_a_forced_field_leaves_the_rest_of_a_seed_alone():
     for trial in TRIALS:
         assert draw(trial.seed, kind=trial.kind) == trial
+    for trial in DRAWN:
         assert draw(trial.seed, has_latecomers=True) == replace(trial, has_latecomers=True)
+
+
+def test_seeds_draw_each_kind_but_the_crowd():
+    assert {each.kind for each in DRAWN} == KINDS.keys() - {"crowd"}
+
+
+@pytest.mark.parametrize(
+    ("seed", "described"),
+    [
+        (334340, "crowd 0.1 cores at all of 3 nodes, a crowd of 200 reconnects, encrypted, stall, logins"),
+        (334347, "crowd 0.1 cores at the only node, a crowd of 200 starts, encrypted, logins"),
+        (967201, "crowd 0.12 cores at all of 3 nodes, a crowd of 200 reconnects, encrypted, stall, logins"),
+    ],
+)
+def test_the_failing_seeds_of_the_crowd_name_the_trials_that_they_named_in_1_1(seed, described):
+    assert str(draw(seed, kind="crowd")).startswith(described)
 
 
 def call(program, kind, called, returned=math.inf, revision=0, error=""):
