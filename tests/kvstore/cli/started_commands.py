@@ -57,6 +57,40 @@ def started(
         process.communicate()
 
 
+TERMINAL = """
+import os, pty, sys
+sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))
+"""
+
+
+@contextmanager
+def started_at_a_terminal(
+    endpoints: Sequence[str], *words: str, under: tuple[str, ...] = ()
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs `assent` with a terminal of its own: the standard input is what is typed there."""
+    mark = f"{os.getpid()} {time.monotonic_ns()}"
+    assent = [sys.executable, "-m", "kvstore.cli", "--endpoints", endpoints[0], *words]
+    process = subprocess.Popen(
+        [sys.executable, "-c", TERMINAL, *under, *assent],
+        cwd=ROOT, env={**os.environ, MARK: mark}, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+    )  # fmt: skip
+    ending = threading.Timer(WAIT_SECONDS, process.kill)
+    ending.start()
+    try:
+        yield process
+    finally:
+        ending.cancel()
+        process.kill()
+        _kill_marked(mark)
+        process.communicate()
+
+
+def typed(process: subprocess.Popen[bytes], keys: bytes) -> None:
+    assert process.stdin is not None
+    process.stdin.write(keys)
+    process.stdin.flush()
+
+
 def _kill_marked(mark: str) -> None:
     """Also those whose parents are dead: they have the environment still."""
     for each in psutil.process_iter():

@@ -9,7 +9,6 @@ import signal
 import struct
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,7 +25,14 @@ from kvstore.cli.data import descendants, guard_process, locks
 from kvstore.client import Client, logger
 from kvstore.client_lease_clock import LOOK_SECONDS
 from tests.harness.waiting import wait_for
-from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
+from tests.kvstore.cli.started_commands import (
+    WAIT_SECONDS,
+    is_running,
+    line_of,
+    started,
+    started_at_a_terminal,
+    typed,
+)
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.client.fake_wire import Desk
 from tests.project.tree import ROOT
@@ -438,36 +444,8 @@ def test_a_command_that_cannot_be_started_leaves_no_lock(
     assert queued(client) == [] == client.leases().ids
 
 
-TERMINAL = """
-import os, pty, sys
-sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))
-"""
-
-
-@contextmanager
-def at_a_terminal(
-    cluster: FakeCluster, *command: str, under: tuple[str, ...] = ()
-) -> Iterator[subprocess.Popen[bytes]]:
-    """`assent lock /lock` with a terminal of its own: its standard input is what is typed there."""
-    words = ["-m", "kvstore.cli", "--endpoints", cluster.endpoints[0], "lock", "/lock", "--", *command]
-    process = subprocess.Popen(
-        [sys.executable, "-c", TERMINAL, *under, sys.executable, *words],
-        cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-    )  # fmt: skip
-    ending = threading.Timer(WAIT_SECONDS, process.kill)
-    ending.start()
-    try:
-        yield process
-    finally:
-        ending.cancel()
-        process.kill()  # which takes the terminal away, and that ends what runs there
-        process.communicate()
-
-
-def typed(process: subprocess.Popen[bytes], keys: bytes) -> None:
-    assert process.stdin is not None
-    process.stdin.write(keys)
-    process.stdin.flush()
+def at_a_terminal(cluster: FakeCluster, *command: str, under: tuple[str, ...] = ()):
+    return started_at_a_terminal(cluster.endpoints, "lock", "/lock", "--", *command, under=under)
 
 
 @pytest.mark.full
