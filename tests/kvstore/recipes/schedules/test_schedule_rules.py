@@ -6,11 +6,13 @@ import json
 import random
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
-from kvstore.client import Client, NotHeld
+from kvstore.client import Client, NoLeader, NotHeld
 from kvstore.recipes import Jobs, NoSuchJob, Schedule
+from kvstore.recipes.schedules import cluster_clock
 from kvstore.recipes.schedules.state import MAX_FORMER, Entry, JobState, Plan
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.recipes.timed_cluster import MovedClock, TimedCluster
@@ -157,6 +159,35 @@ def test_the_only_worker_has_a_wrong_clock_that_also_jumps(worker, clock, caplog
         assert run_all(schedule) == [due]
         clock.error = -clock.error
     assert caplog.text.count("clock_differs") == 1
+
+
+def test_an_idle_worker_notices_that_all_clocks_were_set_forward(worker, cluster, clock):
+    schedule = worker(3600)
+    clock.error = 3600
+    cluster.unix_time = clock.time
+    assert schedule.seconds_to_next() == 0
+    assert run_all(schedule) == [3600]
+
+
+@pytest.mark.parametrize("error", [3600, -3600])
+def test_a_step_of_only_the_workers_date_runs_nothing_and_the_worker_sleeps_again(worker, clock, error):
+    schedule = worker(3600)
+    clock.error = error
+    assert run_all(schedule) == []
+    assert schedule.seconds_to_next() == pytest.approx(3600, abs=1)
+
+
+def test_a_worker_whose_date_jumps_in_an_outage_pauses_and_asks_again_later(
+    worker, cluster, clock, monkeypatch
+):
+    schedule = worker(3600)
+    clock.error = 3600
+    cluster.unix_time = clock.time
+    with monkeypatch.context() as patch, pytest.raises(NoLeader):
+        patch.setattr(cluster_clock, "_stamp", Mock(side_effect=NoLeader("no leader")))
+        schedule.claim()
+    assert schedule.seconds_to_next() > 0
+    assert run_all(schedule) == [3600]
 
 
 def test_a_time_that_stands_still_in_the_future_is_not_followed(worker, cluster, clock, caplog):
