@@ -318,3 +318,13 @@ def test_adding_a_learner_again_keeps_it_one_where_votes_move_by_themselves(
 ) -> None:
     monkeypatch.setattr(cluster, "status", lambda **_: HEALTHY._replace(voters_wanted=wanted))
     assert words in run(cluster, "member", "add", "n2", PEERS[1], "--learner").stderr
+
+
+@pytest.mark.parametrize("incoming", ["n2", "n3"])
+def test_adding_a_learner_warns_if_its_own_vote_is_still_pending(
+    cluster: Pretended, monkeypatch: pytest.MonkeyPatch, incoming: str
+) -> None:
+    monkeypatch.setattr(cluster, "status", lambda **_: HEALTHY._replace(voters_wanted=3, incoming=[incoming]))
+    said = run(cluster, "member", "add", "n2", PEERS[1], "--learner").stderr
+    assert ("`assent member demote n2`" in said) == (incoming == "n2")
+    assert ("now stays a learner" in said) == (incoming != "n2")

@@ -8,32 +8,36 @@ import pytest
 from kvstore import protocol
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.protocol.admin import (
+    AddMember,
     AdminRequest,
     MoveLeader,
     RemoveMember,
     ReplaceMember,
     SetMembers,
     WantVoters,
+    join_address,
 )
 from kvstore.protocol.member_notes import Note, with_note
 from raft import Configuration
 from raft.actor_messages import ConfigurationChanged, LeadershipTransferred
+from raft.changes import Verb
 
 
 class Asked:
     """The membership of n1, which leads n1, n2 and n3, with one request that has a second."""
 
-    def __init__(self, request: AdminRequest) -> None:
+    def __init__(self, request: AdminRequest, now: Configuration | None = None) -> None:
         self.answers: list[list[object]] = []
+        self.sent: list[object] = []
         self.membership = MembershipRequests(
             "n1",
             7,
-            send=lambda _: None,
+            send=self.sent.append,
             answer=lambda _, result: self.answers.append(msgpack.unpackb(result)),
             client_endpoint=lambda _: None,
         )
         self.membership.repairs = True
-        self.follow(Configuration(["n1", "n2", "n3"]))
+        self.follow(now or Configuration(["n1", "n2", "n3"]))
         self.membership.open(5, request, now=0.0, expires_at=1.0)
 
     def follow(self, configuration: Configuration, *, is_committed: bool = True) -> None:
@@ -134,3 +138,41 @@ def test_a_change_succeeds_only_in_the_state_that_lasts(
     asked.membership.sweep(1.0)
     [[code, told, *_]] = asked.answers
     assert code == (protocol.CHANGE_UNFINISHED if text else protocol.OK) and text in str(told)
+
+
+def with_n4(address: str = "tcp://n4:1", **change: list[str]) -> Configuration:
+    return Configuration(["n1", "n2", "n3"], ["n4"], addresses={"n4": address}, **change)
+
+
+def test_adding_a_learner_cancels_its_pending_vote_and_then_corrects_its_address() -> None:
+    asked = Asked(AddMember("n4", "tcp://n4:1", True), with_n4("tcp://typo:1", incoming=["n4"]))
+    asked.follow(with_n4("tcp://typo:1"))
+    asked.membership.sweep(0.5)
+    assert [each.verb for each in asked.sent] == [Verb.DEMOTE, Verb.MOVE] and not asked.answers
+    asked.follow(with_n4())
+    asked.membership.sweep(0.5)
+    assert [code for code, *_ in asked.answers] == [protocol.OK]
+
+
+@pytest.mark.parametrize(
+    "now",
+    [with_n4(join_address("tcp://n4:1", 9), incoming=["n4"]), with_n4(incoming=["n4"], retiring=["n3"])],
+    ids=["a voter that is being rebuilt", "the new member of a replacement"],
+)
+def test_adding_a_learner_leaves_other_pending_votes(now: Configuration) -> None:
+    asked = Asked(AddMember("n4", "tcp://n4:1", True), now)
+    assert [code for code, *_ in asked.answers] == [protocol.OK] and not asked.sent
+
+
+def test_a_replacement_by_a_voter_is_refused_and_names_the_removal() -> None:
+    asked = Asked(ReplaceMember("n3", "n2", ""))
+    [[code, text, _]] = asked.answers
+    assert code == protocol.CHANGE_REFUSED and "`assent member remove n3`" in str(text) and not asked.sent
+
+
+def test_a_replacement_may_be_repeated_in_its_joint_step() -> None:
+    joint = Configuration(["n1", "n2", "n4"], outgoing=["n1", "n2", "n3"])
+    asked = Asked(ReplaceMember("n3", "n4", ""), joint)
+    asked.follow(Configuration(["n1", "n2", "n4"], removed=["n3"]))
+    asked.membership.sweep(0.5)
+    assert [code for code, *_ in asked.answers] == [protocol.OK]
