@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import signal
 import subprocess
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import zmq
 
+from kvstore.client.engine import sockets
 from tests.actors.world import DEADLINE_SECONDS
-from tests.kvstore.client.busy_client import Heard, connect
+from tests.harness.waiting import wait_for
+from tests.kvstore.client.busy_client import Heard, await_welcome, connect
 from tests.kvstore.client.refusing_host import CODES
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -104,3 +110,34 @@ def test_three_probes_without_an_answer_end_a_connection_where_the_system_has_no
     connections.close_all()
     for end in ends:
         end.close()
+
+
+@pytest.fixture
+def watch_on_macos(monkeypatch):
+    """Yields a watch's connection and its far end. As on macOS, a poll for no event reports nothing."""
+    monkeypatch.setattr(sockets, "sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr(zmq, "zmq_poll", lambda *_: [])
+    heard = Heard()
+    end, found = connect(heard.connections, 2), heard.connections._connections[2]
+    await_welcome([end])
+    wait_for(lambda: heard.look() or found.link >= 0)
+    yield found, end
+    heard.connections.close_all()
+    end.close()
+
+
+def test_the_guard_against_an_abort_sees_a_broken_connection_on_macos(watch_on_macos) -> None:
+    found, end = watch_on_macos
+    found.link = kept = os.dup(found.link)  # libzmq keeps its descriptor open only while the queue is full
+    try:
+        end.break_off()
+        wait_for(found.has_broken_link)
+    finally:
+        os.close(kept)
+
+
+def test_that_guard_leaves_a_sound_connection_alone(watch_on_macos, monkeypatch) -> None:
+    found, _ = watch_on_macos
+    assert not found.has_broken_link() and not found.has_broken_link(), "it must not close the descriptor"
+    monkeypatch.setattr(sockets, "fromfd", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+    assert not found.has_broken_link()
