@@ -1,7 +1,8 @@
 """Runs `shop.py` under real uWSGI and gunicorn, with four workers that are reloaded.
 
 A changed setting must reach all workers, and an invalid one none, not even the workers of a reload. A job of
-each second must be neither run twice nor lost. No worker may hang at its end.
+each second must be neither run twice nor lost. No worker may hang at its end. Under gevent, the
+greenlets of many requests contend for a lock, which must have one holder at a time, and abort no worker.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from kvstore.client import Client
 from tests.harness.process_cluster import ROOT, ProcessCluster
 
 WORKERS = 4
+CONTENDERS = 10 * WORKERS
 WAIT_SECONDS = 50.0  # less than the minute after which uWSGI kills a worker that hangs
 APP = "tests.campaigns.web_servers.shop"
 
@@ -45,17 +47,18 @@ def servers(uwsgi):
         "uWSGI --lazy-apps": ([*of_uwsgi, "--lazy-apps"], "at import"),
         "gunicorn": (gunicorn, "at import"),
         "gunicorn --preload": ([*gunicorn, "--preload", "--config", f"python:{APP}"], "in gunicorn's hook"),
+        "gunicorn with gevent": ([*gunicorn, "--worker-class", "gevent"], "at import"),
     }
 
 
-def ask(path):
+def ask(path, page="/"):
     """Returns the process id and the limit of the worker that answers, or None while none does."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(WAIT_SECONDS)
         try:
             connection.connect(str(path))
             time.sleep(0.05)  # keeps this worker busy, so that others get the other requests
-            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            connection.sendall(f"GET {page} HTTP/1.0\r\n\r\n".encode())
             answer = connection.makefile("rb").read()
         except (ConnectionError, FileNotFoundError):
             time.sleep(0.05)
@@ -84,10 +87,18 @@ def await_runs(file, count):
     return len(runs)
 
 
+def contend(path, workers):
+    with ThreadPoolExecutor(CONTENDERS) as threads:
+        for answer in threads.map(ask, [path] * CONTENDERS, ["/till"] * CONTENDERS):
+            assert answer is not None and answer[0] in workers, "a worker has ended while it used the lock"
+
+
 def use(client, server, folder, reloads):
     path, limit = folder / "socket", 1
     workers = await_workers(path, limit, {limit})
     for _ in range(reloads):
+        if "gevent" in server.args:
+            contend(path, workers)
         limit += 1
         client.put("/shop/limit", str(limit))
         await_workers(path, limit, {limit - 1, limit})

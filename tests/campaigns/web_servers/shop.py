@@ -1,6 +1,7 @@
 """The application. It is loaded before the workers are forked, unless its server loads it in each."""
 
 import os
+import time
 from pathlib import Path
 
 from pydantic import BaseModel
@@ -27,7 +28,17 @@ def post_fork(server=None, worker=None):
     Schedule(client, "tick", "* * * * * *", missed="all").start(tick)
 
 
+def take_turns():
+    for _ in range(5):
+        with client.lock("/till"):
+            Path("till").touch(exist_ok=False)  # fails if the lock has another holder
+            time.sleep(0.01)
+            Path("till").unlink()
+
+
 def application(environ, start_response):
+    if environ["PATH_INFO"] == "/till":
+        take_turns()
     limit = settings.current.limit
     client.get("/shop/limit")
     start_response("200 OK", [])
