@@ -172,3 +172,31 @@ def test_a_follower_that_hears_its_leader_and_is_not_heard_sends_its_watchers_aw
     assert not hears_heartbeats(cluster, subscriber)
     network.route = network.deliver
     assert hears_heartbeats(cluster, subscriber)
+
+
+@pytest.mark.parametrize("may_read", [False, True])
+def test_a_follower_that_hears_no_verdict_falls_silent_unless_its_reads_succeed(monkeypatch, may_read):
+    """It gets heartbeats, so it knows its leader. It gets nothing from the leader's gateway."""
+    monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)
+    cluster = MemoryCluster(seed=3, records_history=True)  # only then do its nodes compare clocks
+    leader, network = cluster.leader(), cluster.network
+    cluster.run(3.0)
+    late = next(name for name in cluster.names if name != leader)
+    subscriber = network.connect_subscriber(f"ipc:///memory/{late}/watch")
+    subscriber.subscribe(stream_topic(b"/a", b""))
+
+    def route(frame):
+        is_spared = b"gateway" not in frame.parts[0] and (may_read or is_express_frame(frame))
+        if is_spared or (frame.plane, frame.source, frame.destination) != ("peer", leader, late):
+            network.deliver(frame)
+
+    network.route = route
+    cluster.client(leader).call(protocol.WRITE, [protocol.put_body(0, 0, 0, b"/a", b"")])
+    cluster.run(8.0)
+    assert hears_heartbeats(cluster, subscriber)
+    cluster.run(6.0)
+    assert cluster.status(late)["leader"] == leader
+    assert hears_heartbeats(cluster, subscriber) == may_read
+    network.route = network.deliver
+    cluster.run(3.0)
+    assert hears_heartbeats(cluster, subscriber)
