@@ -10,6 +10,8 @@ import pytest
 from raft.applier.sessions import Sessions
 from raft.replication.meetings import Meetings
 from tests.simulator import planted
+from tests.simulator.beginnings import replicas
+from tests.simulator.beginnings.machine import DurableDictionary
 from tests.simulator.run import first_failure, merged, passed, run_seed
 from tests.simulator.shapes import BEGINNINGS, LIBRARY
 
@@ -85,3 +87,24 @@ def a_founder_goes_by_whom_it_reaches_now(monkeypatch):
 def test_a_wrong_state_is_seen_before_it_does_harm(plant, complaint, monkeypatch):
     plant(monkeypatch)
     assert complaint in first_failure(range(1, 200), ONE_LIFE_SECONDS, LIBRARY)
+
+
+@pytest.mark.full
+def test_a_result_that_a_restart_has_lost_is_excused():
+    """A replica skips what its machine has kept on disk, and another installs its snapshot."""
+    passed([592711], 24.0, LIBRARY)
+
+
+@pytest.mark.full
+def test_a_result_that_a_snapshot_drops_is_not_excused_by_some_restart(monkeypatch):
+    decode = Sessions.decode
+
+    def lossy(sessions, form, content):
+        decode(sessions, form, content)
+        for session in sessions.by_id.values():
+            session.answers.clear()
+            session.answer_bytes = 0
+
+    monkeypatch.setattr(replicas, "MACHINES", (DurableDictionary,))
+    monkeypatch.setattr(Sessions, "decode", lossy)
+    assert "is given up before its deadline" in first_failure(range(1, 200), ONE_LIFE_SECONDS, LIBRARY)
