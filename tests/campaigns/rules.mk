@@ -79,7 +79,7 @@ campaign-memory: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.memory --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
 ## Rolling upgrades of nodes and of the library's replicas, from the releases between the oldest and
-## the newest that can be upgraded directly; ten minutes
+## the newest that can be upgraded directly; some minutes
 campaign-upgrades: $(VENV)/.test
 	ASSENT_UPGRADES=between $(BIN)/python -m pytest -n $(WORKERS) -k "not 0.5.0" \
 	  tests/cluster/test_rolling_upgrade.py tests/cluster/test_library_upgrade.py \
