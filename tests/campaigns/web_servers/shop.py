@@ -17,6 +17,7 @@ class Config(BaseModel):
 
 client = Client()
 settings = Settings(client, "/shop", Config).start()
+till_client = Client()  # without a standing watch, so its waiters open and close sockets
 
 
 def tick(run):
@@ -29,11 +30,12 @@ def post_fork(server=None, worker=None):
 
 
 def take_turns():
+    till = f"till-{os.getpid()}"
     for _ in range(5):
-        with client.lock("/till"):
-            Path("till").touch(exist_ok=False)  # fails if the lock has another holder
-            time.sleep(0.01)
-            Path("till").unlink()
+        with till_client.lock(f"/{till}"):
+            Path(till).touch(exist_ok=False)  # fails if the lock has another holder
+            time.sleep(0.03)
+            Path(till).unlink()
 
 
 def application(environ, start_response):
