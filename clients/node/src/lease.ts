@@ -1,14 +1,16 @@
 // A lease that renews itself. It counts its time from sending the last renewal that was answered.
 
 import { checkOptions } from "./checks.js";
-import { AssentError, hasCode } from "./errors.js";
-import { checkOnRead, onAbort, stopwatch } from "./signals.js";
+import { AssentError, hasCode, naming } from "./errors.js";
+import { checkOnRead, ignore, onAbort, stopwatch } from "./signals.js";
 import type { Transport } from "./transport/transport.js";
 import type { CallOptions, Lease } from "./types.js";
 import type { Answer } from "./wire.js";
 
 const TRUSTED_SHARE = 0.98; // timers fire late, and the leader's clock may run fast
 const CHECK_MS = 250; // timers do not count a suspend, so none may be long
+const RELEASE_MS = 5000;
+const REVOKE_MS = 60_000;
 
 export class RenewedLease implements Lease {
   readonly id: string;
@@ -61,8 +63,17 @@ export class RenewedLease implements Lease {
     await revoked.catch((error) => {
       if (hasCode(error, "lease_not_found", "wrong_cluster", "closed")) return;
       // Nobody renews the lease any more, so its keys end in any case.
-      throw new AssentError(error.code, error.message, { mayHaveApplied: true });
+      throw naming(error, `revoke lease ${this.id}`, undefined, { mayHaveApplied: true });
     });
+  }
+
+  /** The revocation goes on after this has returned. If the cluster never answers, the lease expires. */
+  [Symbol.asyncDispose](): Promise<void> {
+    const done = new AbortController();
+    this.revoke({ timeoutMs: REVOKE_MS })
+      .catch(ignore)
+      .then(() => done.abort());
+    return this.#transport.pause(RELEASE_MS, done.signal).catch(ignore);
   }
 
   check(): void {

@@ -14,6 +14,8 @@ export interface Position {
   revision: number;
 }
 
+export type Range = { key: Text } | { prefix: Text };
+
 /** Yields the pages of `list` or `children`, all at the revision of the first. */
 export async function* pages(lane: Lane, request: Request, options: CallOptions): AsyncGenerator<Answer> {
   let page = await lane.ask(request, options);
@@ -30,7 +32,7 @@ export async function* pages(lane: Lane, request: Request, options: CallOptions)
 /** Waits for the next page that has events. */
 export async function nextChanges(
   transport: Transport,
-  range: { key: Text } | { prefix: Text },
+  range: Range,
   { cluster, revision }: Position,
   options: CallOptions,
 ): Promise<Answer> {

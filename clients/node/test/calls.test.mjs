@@ -127,3 +127,16 @@ for (const backup of [null, "saved.backup"]) {
     assert(await client.get("/r/k"));
   });
 }
+
+test("a watch of one key skips the keys that begin with it", async (t) => {
+  const client = await clientOf(t, cluster);
+  const { revision } = await client.put("/one", "old");
+  const watches = [client.watchKey("/one"), client.watchKey("/one", { afterRevision: revision })];
+  await client.get("/one"); // by its answer, the first watch has begun
+  await client.put("/one/below", "");
+  await client.put("/one", "new");
+  await client.delete("/one");
+  for (const watch of watches) {
+    assert.deepEqual([(await next(watch)).value, (await next(watch)).type], ["new", "delete"]);
+  }
+});
