@@ -11,6 +11,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 import zmq
@@ -138,6 +139,41 @@ def test_a_late_answer_counts_and_reaches_no_other_request(plain, node):
     running = node.start(plain.request, "list")
     assert node.answer("list", OK) == first
     assert running.result(WAIT_SECONDS) == OK
+
+
+@pytest.mark.parametrize(("refusal", "connections"), [("no_leader", 2), ("overloaded", 1)])
+def test_a_refused_request_connects_anew_unless_the_node_is_overloaded(plain, node, refusal, connections):
+    call = node.start(plain.request, "get")
+    first = node.take("get")
+    node.send(first, error(refusal) | {"retry": True})
+    assert node.take("get") == first
+    node.time += 0.5
+    node.send(first, error(refusal) | {"retry": True})
+    assert node.take("get") == first
+    node.time += 0.6  # the call is now older than its patience, but this attempt is not
+    node.send(first, error(refusal) | {"retry": True})
+    assert len({first, node.answer("get", OK)}) == connections
+    assert call.result(WAIT_SECONDS) == OK
+
+
+def test_a_call_dials_beside_a_connection_that_does_not_open_and_keeps_two(plain, node):
+    call, made = plain.Call({"op": "get"}, 100), set()
+    frozen = f"tcp://127.0.0.1:{free_ports(1)[0]}"
+    for _ in range(40):
+        call.begin(frozen)
+        made.update(call.attempts)
+        node.time += 0.5
+    assert [each for each in made if not each.socket.closed and each not in call.attempts] == []
+    assert (len(call.attempts), call.attempts[0].began) == (2, 1)
+    assert 8 < len(made) < 14
+    for each in list(call.attempts):
+        call.drop(each)
+
+
+def test_on_macos_the_clock_counts_sleep(plain):
+    plain.sys = SimpleNamespace(platform="darwin")
+    plain.time = SimpleNamespace(CLOCK_MONOTONIC_RAW=4, clock_gettime={4: 7.0}.get)
+    assert plain.now() == 7.0
 
 
 def test_a_holder_without_answers_exits_before_its_lease_ends(plain, node):
