@@ -95,6 +95,7 @@ nav:
       - docs/three-machines.md
       - docs/deployment.md
       - docs/containers.md
+      - docs/one-address.md
       - docs/members.md
       - docs/security.md
       - docs/backup.md

@@ -30,6 +30,8 @@ def install(packed, folder, root=ROOT):
         if block.info == "js":
             (folder / f"plain-{number}.mjs").write_text(block.text)
             (folder / f"typed-{number}.mts").write_text(block.text)
+        elif block.info == "ts":  # what Node.js 20 runs only once it is compiled
+            (folder / f"typed-{number}.mts").write_text(block.text)
         elif block.info == "python":
             (folder / "discover.py").write_text(block.text)
     options = "--strict", "--module", "nodenext", "--target", "es2022", "--lib", "es2022", "--types", "node"
@@ -38,7 +40,7 @@ def install(packed, folder, root=ROOT):
 
 def run_examples(folder, *, has_keys):
     examples = sorted(folder.glob("*.mjs"))
-    assert len(examples) == 2 * len(list(folder.glob("*.mts"))) > 0
+    assert len(list(folder.glob("typed-*.mjs"))) == len(list(folder.glob("*.mts"))) > 0
     with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), keys=has_keys) as cluster:
         where = {"ASSENT_KEYS": cluster.keys} if has_keys else {"ASSENT_ENDPOINTS": cluster.endpoints[0]}
         for example in examples:
