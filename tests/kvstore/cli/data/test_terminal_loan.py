@@ -35,3 +35,17 @@ def test_a_command_that_only_prints_leaves_the_terminal_to_its_job():
     """So Ctrl-C reaches `assent run`, and a pager keeps its keys."""
     program = "import os, time; print(); time.sleep(0.5); print(os.tcgetpgrp(0) == os.getpgid(os.getppid()))"
     assert shown("run", "/app", "--", sys.executable, "-c", program)[-1] == "True"
+
+
+def test_timeout_around_a_lock_still_ends_a_prompt_that_cannot_get_the_terminal():
+    """`timeout` puts the lock in the background, which would stop all that could end it."""
+    waits = ("sh", "-c", 'timeout 600 "$@" & read -r _; kill $!; wait $!; echo ended', "sh")
+    words = "lock", "/lock", "--", sys.executable, "-m", "kvstore.cli", "run", "/app", "--"
+    prompt = "sh", "-c", "read -r word </dev/tty"
+    with (
+        FakeCluster(1) as cluster,
+        started_at_a_terminal(cluster.endpoints, *words, *prompt, under=waits) as job,
+    ):
+        assert b"waits for the terminal" in job.stdout.readline()
+        typed(job, b"\n")
+        assert job.communicate(timeout=WAIT_SECONDS)[0].split()[-1] == b"ended"
