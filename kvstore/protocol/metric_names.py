@@ -112,7 +112,7 @@ SERIES: Final = (
     Series("user_watches", "gauge", "Topics that a user's connections subscribe to", ("user",)),
     Series("limit_used_ratio", "gauge", "The used share of a limit, from 0.8 on", ("limit",)),
     Series("watch_streams", "gauge", "Streams that somebody watches"),
-    Series("watch_waits", "gauge", "Requests in JSON that wait for a change"),
+    Series("watch_waits", "gauge", "Requests that wait for a lock, or in JSON for a change"),
     Series("watch_messages_total", "counter", "Messages published; each counts once"),
     Series("watch_dropped_total", "counter", "Messages not published, because too many bytes waited"),
     Series("auth_refused_total", "counter", "What keys or rights refused", ("reason",)),

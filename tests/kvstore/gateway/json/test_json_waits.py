@@ -6,6 +6,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore import protocol_codes as codes
+from kvstore.gateway import waiting_room
 from kvstore.gateway.json import waiting
 from kvstore.protocol.admin import RemoveMember
 from kvstore.protocol.users import Limits
@@ -63,12 +64,12 @@ def test_an_expiry_ends_a_wait(service):
 
 
 def test_waits_whose_time_is_up_get_the_newest_revision(service):
-    client = waiter(service, waiting.MAX_TIMEOUTS + 10, wait=2)
+    client = waiter(service, waiting_room.MAX_TIMEOUTS + 10, wait=2)
     revision = service.put("/other")
     assert not service.gather(client, 1.5)
     page = {"ok": True, "events": [], "more": False, "revision": revision}
     assert service.gather(client, 0.7) == {
-        each: page | {"id": each} for each in range(waiting.MAX_TIMEOUTS + 10)
+        each: page | {"id": each} for each in range(waiting_room.MAX_TIMEOUTS + 10)
     }
 
 
@@ -110,7 +111,7 @@ def test_the_waits_of_an_ended_connection_are_forgotten(service):
     ("key", "admitted"), [("/app/a", 20), ("/app/" + "a" * 256, 10)], ids=["short", "long"]
 )
 def test_a_user_with_too_many_waits_leaves_room_for_another(service, monkeypatch, key, admitted):
-    monkeypatch.setattr(waiting, "MAX_WAITS", 20)
+    monkeypatch.setattr(waiting.Waits, "most_waiters", 20)
     greedy = waiter(service, 30, key=key)
     assert errors(greedy) == ["overloaded"] * (30 - admitted)
     modest = waiter(service, user=None, key=key)

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kvstore.gateway.json.parsing import extra_work
+from kvstore.gateway.frame_work import extra_work
 from kvstore.node.node import LIMITS
 
 

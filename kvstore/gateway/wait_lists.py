@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 @dataclass(slots=True)
 class WaitersWoken:
-    """applier to gateway: the wait list has woken some requests."""
+    """applier to gateway: the wait list or the lines have woken some requests."""
 
 
 class WaitList(Protocol):
@@ -24,3 +24,17 @@ class WaitList(Protocol):
     def remove(self, waiter: Any) -> bool: ...
 
     def wake_all(self, quiet_until: int) -> None: ...
+
+
+class Lines(Protocol):
+    """See `kvstore/watch/lines.py`."""
+
+    woken: dict[Any, None]
+
+    def add(self, waiter: Any) -> None: ...
+
+    def remove(self, waiter: Any) -> None: ...
+
+    def wake_all(self) -> None: ...
+
+    def sweep(self) -> None: ...
