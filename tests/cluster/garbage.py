@@ -14,6 +14,7 @@ from actors.address import Address
 from actors.frame_header import Header, encode_prefix
 from kvstore import protocol
 from tests.harness.odd_json import broken_json, odd_json
+from tests.harness.odd_turns import odd_turns
 
 GIANT_BYTES = 100 << 20
 GIANTS = 4  # each is copied by this process: a few are enough
@@ -68,12 +69,12 @@ def wrong_types(rng: random.Random) -> bytes:
 def poison_body(rng: random.Random) -> bytes:
     """A good envelope around a body that makes no sense: it goes through the log of a leader."""
     body = rng.choice([rng.randbytes(50), b"", b"\x91" * 500, pack([0, 0, 0, 1, "text", None, -1, 2**63])])
-    return b"\x01" + pack([rng.choice([1, 2, 3]), 7, 1000, [body]])
+    return b"\x01" + pack([rng.choice([1, 2, 3, 9]), 7, 1000, [body]])
 
 
 PAYLOADS: list[Callable[[random.Random], bytes]] = [
     random_bytes, truncated, deep, bomb, false_lengths, wrong_version, unknown_tag, wrong_types, poison_body,
-    odd_json, broken_json,
+    odd_json, broken_json, odd_turns,
 ]  # fmt: skip
 
 

@@ -43,6 +43,7 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         "sequence": rng.randrange(7, 4000),
         "path": "/7",
         "wait": 1,
+        "token": rng.randrange(1, 30),
         "when": rng.sample([{"key": "7", "value": "7"}, {"key": "7", **number}], rng.randrange(3)),
         "then": rng.sample(steps, rng.randrange(4)),
     }

@@ -9,6 +9,7 @@ from kvstore import protocol, protocol_codes
 from kvstore.protocol import history, leases, limits
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body, transaction_body
+from kvstore.protocol.turns import turn_body
 from kvstore.protocol.users import Right, may_body, user_body, users_body
 from kvstore.protocol_codes import (
     ADMINISTERS,
@@ -196,6 +197,8 @@ TABLE: dict[str, Row] = {
     "list what is below a path": Row(
         protocol_codes.CHILDREN, lambda _: protocol.children_body(b"/app/"), READERS
     ),
+    "ask for a turn": Row(protocol_codes.TURN, lambda _: turn_body(b"/app", 0, 1, 1, 0), READERS),
+    "ask for a turn elsewhere": Row(protocol_codes.TURN, lambda _: turn_body(b"/ap", 0, 1, 1, 0), {"admin"}),
     "list the root": Row(protocol_codes.CHILDREN, lambda _: protocol.children_body(b""), {"admin"}),
     "read in a reading transaction": Row(
         protocol_codes.READ_TXN, read_transaction([IS_THERE], [GET]), READERS

@@ -242,7 +242,7 @@ ALMOST_COMMANDS = st.tuples(
     st.integers(0, 12),
     st.lists(ITEMS, max_size=6),
 ).map(lambda parts: msgpack.packb([*parts[:4], *parts[4]]))
-ALMOST_READS = st.tuples(st.sampled_from([16, 17, 18, 19, 20, 21, 22]), st.lists(ITEMS, max_size=6)).map(
+ALMOST_READS = st.tuples(st.sampled_from([16, 17, 18, 19, 20, 21, 22, 52]), st.lists(ITEMS, max_size=6)).map(
     lambda parts: msgpack.packb([parts[0], *parts[1]])
 )
 

@@ -37,6 +37,8 @@ WRONG = {
     "oldest_open": [0, 4000, "x"],
     "message": [7, "é" * 129, "\ud800", {"base64": ""}],
     "wait": [61, "x"],
+    "name": ["", "//", 7, "\ud800", "k" * 4096],
+    "token": [0, "x"],
     "path": ["", "a"],
     "compare": ["==", ">=", "", 0],
     "when": [{}, "", [[]]],
@@ -72,14 +74,15 @@ def spoil(rng, request):
     part = rng.choice([request, *request.get("when", ()), *request.get("then", ())])
     op, name, draw = part.get("op") if part is request else None, rng.choice(list(part)), rng.random()
     if draw < 0.15:
-        strays = ["else", *["cluster"] * (op is None), *["wait"] * (op != "changes")]
+        strays = ["else", *["cluster"] * (op is None), *["wait"] * (op not in ("changes", "lock"))]
         strays += ["message"] * (op not in WITH_MESSAGE) + ["sequence", "oldest_open"] * (
             op not in IN_SESSION
         )
         part[name := rng.choice(strays)] = "7"
     elif draw < 0.3 and name in (
         "op",
-        "value",
+        "lease" if op == "lock" else "value",
+        "name",
         "then",
         "path",
         "prefix",
@@ -90,6 +93,8 @@ def spoil(rng, request):
         del part[name]
     elif draw < 0.6 and part.get("op") == "delete_prefix":
         part[name := "prefix"] = ""
+    elif draw < 0.4 and op == "lock":
+        part[name := "lease"] = 0
     else:
         part[name] = rng.choice(rng.choice([NEVER_RIGHT, WRONG.get(name, NEVER_RIGHT)]))
     return name
