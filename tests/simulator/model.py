@@ -39,6 +39,7 @@ from tests.kvstore.state_machine.plain_transaction import holds, is_in
 
 Record = list[Any]  # [key, value, create_revision, mod_revision, version, lease], as on the wire
 Chosen = tuple[bool, list[list[Any]]]  # whether its compares hold, and the operations of that branch
+LATEST_FIRST = 3, 1, 0, 0, 0, 0  # the selection of a range: by create_revision, descending, without bounds
 
 
 class Change(NamedTuple):
@@ -175,7 +176,20 @@ class StoreModel:
         self.awaits_raise = False
         self.revision = self.compact_revision = max(arguments[0], self.revision + 1)
         self._id_offset = self.revision - self._index
+        self._line_up_anew()
         return [protocol.OK, self.revision]
+
+    def _line_up_anew(self) -> None:
+        """After a restore, the contenders for locks keep their order, and get new tokens."""
+        found = [each for each in self.contents() if each[5] and each[0].endswith(b"/%x" % each[5])]
+        if found:
+            self.revision += 1
+            for record in found:
+                self._change(record[0], None)
+            for key, value, *_, lease in sorted(found, key=lambda record: record[2]):
+                self.revision += 1
+                self._change(key, [key, value, self.revision, self.revision, 1, lease])
+            self.revision = self.compact_revision = self.revision + 1
 
     def _open(self, index: int, nonce: bytes) -> list[Any]:
         if nonce in self._nonces:
@@ -240,7 +254,10 @@ class StoreModel:
         """All compares look at what was before; all that changes does so in one revision."""
         before, known = self.revision, len(self.changes)
         results: list[list[Any]] = []
-        whole = self._carry_out(self._choose(lists), results)
+        chosen = self._choose(lists)
+        if any(each[0] == protocol.PUT and each[3] and not self._is_alive(each[3]) for each in chosen[1]):
+            return [protocol.LEASE_NOT_FOUND]
+        whole = self._carry_out(chosen, results)
         self.revision = before + (len(self.changes) > known)
         for result in results:
             result[1] = self.revision
@@ -273,10 +290,18 @@ class StoreModel:
         results.append(whole)
         return whole
 
-    def _range(self, key: bytes, range_end: bytes, *options: int) -> list[Any]:
-        assert not any(options), "nobody here asks for a part, or for the past"
+    def _range(
+        self, key: bytes, range_end: bytes, limit: int, past: int, flags: int, *selection: int
+    ) -> list[Any]:
+        assert not past and selection in ((), LATEST_FIRST), "nobody here asks for the past, or another order"
         found = [record for record in self.contents() if is_in(record[0], key, range_end)]
-        return [protocol.OK, 0, len(found), False, found]
+        if flags & protocol.COUNT_ONLY:
+            return [protocol.OK, 0, len(found), False, []]
+        if selection:
+            found.sort(key=lambda record: -record[2])
+        if flags & protocol.KEYS_ONLY:
+            found = [[record[0], b"", *record[2:]] for record in found]
+        return [protocol.OK, 0, len(found), 0 < limit < len(found), found[: limit or None]]
 
     def _compact(self, revision: int) -> list[Any]:
         """What was before stays known here: it is what a node must not answer any more."""

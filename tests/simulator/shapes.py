@@ -11,6 +11,8 @@ short a window. Besides the checks of every run, this must hold:
   have no gap. A node ends a wait as soon as its keys change, its right is revoked, or its time is up.
 - `library`: each call ends by its deadline. A command is applied at most once, in order, and never after
   `NotApplied`.
+- `locks` and `seeded-locks`: a lock has one holder or only readers, tokens rise, and turns come in order. A
+  node ends a wait as soon as it has a reason. After the faults, a free lock is taken soon.
 - `pulsed`: a pulse makes no watch miss an event, or promise a revision too early.
 - `returns`: no lease expires early or gets two grace periods. A restarted node serves no stale data.
 - `service`, in each fourth seed: round trips of clients take up to 5 s, or syncs up to 2.4 s. Calls, watches
@@ -307,6 +309,17 @@ def speaking_json(swarm: Swarm) -> Swarm:
     return replace(swarm, has_users=True, trees=True, clients=2, quota_bytes=0, many_watches=False)
 
 
+def locking(swarm: Swarm) -> Swarm:
+    """The drawn trouble, with contenders beside one other client. Holders rely on the clocks' rates."""
+    few = replace(speaking_json(swarm), clients=1, watchers=0, lessees=0, few_sessions=False)
+    return replace(few, jumps=False, drift=0.0, think_seconds=0.2)
+
+
+def seeded_locking(swarm: Swarm) -> Swarm:
+    """The same among nodes with seeds, which have no users."""
+    return replace(seeded(locking(swarm)), has_users=False)
+
+
 def returning(swarm: Swarm) -> Swarm:
     """For outages, in a world that is otherwise sound. Logs are long, and take their time to apply."""
     return replace(
@@ -331,7 +344,9 @@ SERVICE = "service"
 BEGINNINGS = "beginnings"
 JSON = "json"
 LIBRARY = "library"
+LOCKS = "locks"
 RETURNS = "returns"
+SEEDED_LOCKS = "seeded-locks"
 
 SHAPES: dict[str, Shape] = {
     DRAWN: lambda swarm: swarm,
@@ -350,6 +365,7 @@ SHAPES: dict[str, Shape] = {
     "keeping": keeping,
     "leasing": leasing,
     LIBRARY: embedded,
+    LOCKS: locking,
     "peaceful": peaceful,
     "plain": plain,
     "pulsed": pulsed,
@@ -357,6 +373,7 @@ SHAPES: dict[str, Shape] = {
     "restless": restless,
     RETURNS: returning,
     SEEDED: seeded,
+    SEEDED_LOCKS: seeded_locking,
     SERVICE: ailing,
     "together": all_together,
     "transacting": transacting,

@@ -52,6 +52,8 @@ class Stamping:
         # An expiry makes a revision for each lease. The raise after a restore leaves numbers out.
         latest = self._model.revision
         first = next(reversed(self._stamps)) + 1 if operation == codes.LEASE_EXPIRE else latest
+        if operation == codes.RAISE_RESTORED:  # it then creates the keys of locks anew
+            first = min(command[1], latest)
         for revision in [each for each in range(first, latest + 1) if each not in self._stamps]:
             cause = CAUSES.get(operation, BY_WRITE)
             self._stamps[revision] = None if self._time_ms is None else (self._time_ms, cause, message)

@@ -32,6 +32,12 @@ class Wait:
     looks: int = 0
 
 
+def is_idle(node: SimulatedNode, now: float) -> bool:
+    """Tells whether the node has taken all requests, and has none whose read may wait for a leader."""
+    is_busy = node.busy_until > now or node.system._transport.ready_ports
+    return node.runs and not is_busy and not node.gateway._pending
+
+
 class WaitOracle:
     """Owned by a run."""
 
@@ -69,18 +75,13 @@ class WaitOracle:
             node = wait.node
             if not node.alive or node.life != wait.life:
                 del self._waits[name]
-            elif self._is_idle(node):
+            elif is_idle(node, self._cluster.schedule.now):
                 wait.ends_at = min(wait.ends_at, node.clock.now() + wait.request["wait"] + LATE_SECONDS)
                 complaint = self._complaint(wait)
                 wait.looks = wait.looks + 1 if complaint else 0
                 if wait.looks > MOST_LOOKS:
                     raise Violation(f"{node.name} has a wait that {complaint}: {wait.request}")
         self._cluster.schedule.after(LOOK_SECONDS, self.look)
-
-    def _is_idle(self, node: SimulatedNode) -> bool:
-        """Tells whether the node has taken all requests, and has none whose read may wait for a leader."""
-        is_busy = node.busy_until > self._cluster.schedule.now or node.system._transport.ready_ports
-        return node.runs and not is_busy and not node.gateway._pending
 
     def _complaint(self, wait: Wait) -> str:
         machine = wait.node.machine.inner
