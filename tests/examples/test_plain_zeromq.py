@@ -170,6 +170,36 @@ def test_a_call_dials_beside_a_connection_that_does_not_open_and_keeps_two(plain
         call.drop(each)
 
 
+def test_an_idle_connection_serves_while_a_new_one_does_not_open(plain, node):
+    """A balancer that drains, or whose nodes all fail its checks, keeps only the connections that it has."""
+    first = node.start(plain.request, "get")
+    node.answer("get", OK)
+    first.result(WAIT_SECONDS)
+    [(address, [idle])] = plain.this_process().idle_sockets.items()
+    connect, closed = plain.connect, f"tcp://127.0.0.1:{free_ports(1)[0]}"
+    plain.connect = lambda *_: connect(closed)
+    call = plain.Call({"op": "get"}, 100)
+    for node.time in 3, 3.3:
+        call.begin(address)
+    assert [each.socket is idle for each in call.attempts] == [False, True] and not idle.closed
+    for each in list(call.attempts):
+        call.drop(each)
+
+
+def test_only_few_calls_have_spare_connections_because_zeromq_limits_sockets(plain, node):
+    calls = [plain.Call({"op": "get"}, 100) for _ in range(plain.MOST_SPARES + 3)]
+    frozen = f"tcp://127.0.0.1:{free_ports(1)[0]}"
+    for _ in range(2):
+        for call in calls:
+            call.begin(frozen)
+        node.time += 2
+    assert sum(len(call.attempts) for call in calls) == len(calls) + plain.MOST_SPARES
+    for call in calls:
+        call.until = 0
+        call.run()
+    assert not plain.this_process().calls_with_spares
+
+
 def test_on_macos_the_clock_counts_sleep(plain):
     plain.sys = SimpleNamespace(platform="darwin")
     plain.time = SimpleNamespace(CLOCK_MONOTONIC_RAW=4, clock_gettime={4: 7.0}.get)
