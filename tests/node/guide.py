@@ -19,6 +19,11 @@ from tests.node.cluster import Cluster
 from tests.release.packages import NODE, plain_variables, run
 
 WAIT_SECONDS = 90
+# A program's own leases and watches, which the types of release 1.1 allow.
+DOUBLES = """import type { Client, Lease } from "assentd";
+export const lease: Lease = { id: "1", ttlSeconds: 10, signal: AbortSignal.abort(), revoke: async () => {} };
+export const client: Pick<Client, "watchCluster"> = { async *watchCluster() {} };
+"""
 
 
 def install(packed, folder, root=ROOT):
@@ -34,6 +39,7 @@ def install(packed, folder, root=ROOT):
             (folder / f"typed-{number}.mts").write_text(block.text)
         elif block.info == "python":
             (folder / "discover.py").write_text(block.text)
+    (folder / "typed-doubles.mts").write_text(DOUBLES)
     options = "--strict", "--module", "nodenext", "--target", "es2022", "--lib", "es2022", "--types", "node"
     run(folder / "node_modules/.bin/tsc", *options, *folder.glob("*.mts"), cwd=folder)
 
