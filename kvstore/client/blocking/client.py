@@ -475,5 +475,6 @@ class Client(Requester, SharedMethods):
             self._is_closed = True
             self._engine.close()
             self._driver.end()
+        self._driver.await_end()
         if self._beside is not None:
             self._beside.close()

@@ -66,3 +66,31 @@ def test_a_connection_that_its_first_report_closes_reports_nothing_more(number, 
         heard.connections.finish_closing()
         end.close()
     assert socket.closed
+
+
+ENDING = """
+from gevent import monkey; monkey.patch_all()
+import gevent, signal, sys, zmq
+from kvstore.client import Client
+client = Client()
+follower = gevent.spawn(client.watch("/key").next)
+gevent.idle()
+if sys.argv[1] == "term":
+    client.close()
+    zmq.Context.instance().term()  # blocks all greenlets until the sockets are closed
+else:
+    closed = []
+    gevent.get_hub().loop.run_callback(lambda: closed.append(client.close()))  # as a signal handler does
+    follower.join()
+    assert closed
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("way", ["term", "in the loop"])
+def test_close_lets_the_sleeping_greenlet_close_the_sockets_if_it_can_wait(way):
+    with FakeCluster(1) as cluster:
+        variables = {**os.environ, "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)}
+        command = [sys.executable, "-c", ENDING, way]
+        ended = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True, timeout=30)
+    assert ended.returncode == 0, ended.stderr
