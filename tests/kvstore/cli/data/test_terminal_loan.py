@@ -49,3 +49,12 @@ def test_timeout_around_a_lock_still_ends_a_prompt_that_cannot_get_the_terminal(
         assert b"waits for the terminal" in job.stdout.readline()
         typed(job, b"\n")
         assert job.communicate(timeout=WAIT_SECONDS)[0].split()[-1] == b"ended"
+
+
+def test_run_does_not_stop_itself_below_a_wrapper_that_hides_that_from_the_lock():
+    words = "lock", "/lock", "--", "timeout", "--foreground", "600", sys.executable, "-m", "kvstore.cli"
+    with (
+        FakeCluster(1) as cluster,
+        started_at_a_terminal(cluster.endpoints, *words, "run", "/app", "--", *PROMPT) as job,
+    ):
+        assert b"waits for the terminal" in job.stdout.readline()
