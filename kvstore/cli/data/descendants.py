@@ -76,7 +76,7 @@ def _search(leader: int, others: tuple[int, ...]) -> Iterator[dict[int, int]]:
     strangers: dict[int, list[tuple[int, int]]] = {}  # by their parent, which may yet turn out to be below
     for process_id in _candidates(leader, others) if _sees_own_processes() else ():
         step: dict[int, int] = {}
-        if process_id and process_id not in seen and (place := _parent_and_group(process_id)):
+        if process_id and process_id not in seen and (place := parent_and_group(process_id)):
             seen.add(process_id)
             parent, group = place
             if group == leader or parent in below or process_id in below:
@@ -116,7 +116,7 @@ def _all_processes() -> Iterator[int]:
         yield from psutil.pids()
 
 
-def _parent_and_group(process_id: int) -> tuple[int, int] | None:
+def parent_and_group(process_id: int) -> tuple[int, int] | None:
     """Returns None if the process has ended. One whose first thread has ended looks like a zombie, too."""
     with suppress(psutil.Error, OSError, IndexError):
         if sys.platform == "linux":  # psutil takes several times as long
@@ -160,7 +160,7 @@ def outside_group(leader: int, groups: dict[int, int]) -> list[psutil.Process]:
 
 
 def is_alive(process: psutil.Process) -> bool:
-    return process.is_running() and _parent_and_group(process.pid) is not None
+    return process.is_running() and parent_and_group(process.pid) is not None
 
 
 def has_living(group: int) -> bool:
