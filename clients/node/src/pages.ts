@@ -5,7 +5,7 @@ import type { Transport } from "./transport/transport.js";
 import type { CallOptions } from "./types.js";
 import type { Answer, Request, Text } from "./wire.js";
 
-const WAIT_SECONDS = 20;
+export const WAIT_SECONDS = 20;
 const POLL_MS = 1000;
 
 /** A revision means something only in its cluster. */

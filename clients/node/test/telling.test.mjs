@@ -73,23 +73,27 @@ test("a write in doubt says so once, and keeps the reason of its abort", async (
   await assert.rejects(put, { message, mayHaveApplied: true, cause: "enough" });
 });
 
-for (const isBusy of [true, false]) {
-  test(`a lock whose time is up ${isBusy ? "behind its holder is" : "in an outage is not"} busy`, async (t) => {
+for (const [isBusy, op] of [true, false].flatMap((isBusy) => ["lock", "changes"].map((op) => [isBusy, op]))) {
+  test(`a lock whose time is up in ${op} ${isBusy ? "behind its holder is" : "in an outage is not"} busy`, async (t) => {
+    const wait = () => {
+      if (isBusy) return null;
+      node.status.leader = null;
+      return refusal("no_leader", true);
+    };
     const items = [1, 2].map((n) => ({ key: `/l/${n}`, lease: n, create_revision: n }));
     const node = await scriptedNode(t, {
       grant_lease: () => ({ lease: 2, ttl: 600 }),
       put: () => ({ revision: 2 }),
       list: () => ({ items }),
-      changes: () => {
-        if (isBusy) return null;
-        node.status.leader = null;
-        return refusal("no_leader", true);
-      },
+      lock: ({ token }) => (token ? wait() : { ...refusal("lock_pending"), token: 2 }),
+      changes: wait,
     });
+    if (op === "changes") node.status.release = "1.1.0";
+    const hasWaited = () => node.got(op).some((request) => request.wait);
     const client = await clientOf(t, node);
     // The time must last for the steps before the wait, however slow the machine is.
     let error;
-    for (let timeoutMs = 1000; !node.got("changes").length || (!isBusy && client.state === "connected"); timeoutMs *= 2)
+    for (let timeoutMs = 500; !hasWaited() || (!isBusy && client.state === "connected"); timeoutMs *= 2)
       error = await client.lock("/l", assert.fail, { timeoutMs }).catch((error) => error);
     assert.deepEqual([error.code, error.isBusy, error.mayHaveApplied], ["timeout", isBusy, false]);
   });
