@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -82,7 +82,7 @@ def test_the_subscriber_tells_puts_from_deletes(tmp_path):
 
 @pytest.mark.full
 def test_the_programs_lose_and_repeat_nothing_when_the_leader_is_killed(tmp_path):
-    _, _, ask, write, rename, follow, register, lock = programs()
+    _, _, ask, write, rename, follow, register, _, lock = programs()
     with (
         ProcessCluster(tmp_path) as cluster,
         Client(cluster.endpoints, timeout_seconds=COMMAND_SECONDS) as client,
@@ -105,3 +105,21 @@ def test_the_programs_lose_and_repeat_nothing_when_the_leader_is_killed(tmp_path
             assert client.get("/services/a").lease
         with running("lock", lock, cluster):
             cluster.wait_for("the report", lambda: client.get("/report"))
+
+
+@pytest.mark.full
+def test_the_lock_waits_for_its_turn_and_leaves_no_key(tmp_path):
+    _, _, ask, *_, lock, _ = programs()
+    with (
+        ProcessCluster(tmp_path, 1) as cluster,
+        Client(cluster.endpoints, timeout_seconds=COMMAND_SECONDS) as client,
+        ExitStack() as held,
+    ):
+        held.enter_context(client.lock("/locks/report", ttl_seconds=600))
+        with running("turn", ask + lock, cluster) as printed:
+            cluster.wait_for("the waiter", lambda: len(client.prefix("/locks/").items) == 2)
+            token = max(item.create_revision for item in client.prefix("/locks/").items)
+            assert not (tmp_path / "turn.out").read_text()
+            held.close()
+            assert printed("step 2") == [f"step {step} of holder {token}" for step in range(3)]
+            cluster.wait_for("the release", lambda: not client.prefix("/locks/").items)

@@ -22,7 +22,7 @@ from tests.project.tree import ROOT, python_files, source
 MAX_LINES = 60
 LONGER = {
     "udp_transport.py": 130,  # a transport has many members
-    "plain_zeromq.py": 340,  # a whole client with its lock
+    "plain_zeromq.py": 365,  # a whole client with its lock
 }
 DEADLINE_SECONDS = 20.0
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT)}

@@ -25,6 +25,7 @@ from tests.harness.process_cluster import ProcessCluster
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 
 OK = {"ok": True, "revision": 2}
+PLACE = {"key": "/l/7", "token": 2}
 
 
 def error(name):
@@ -74,10 +75,22 @@ class Script:
 
     def grant(self):
         call = self.start(self.plain.Lease)
+        self.answer_grant()
+        return call.result(WAIT_SECONDS)
+
+    def begin_lock(self, **options):
+        def hold():
+            with self.plain.lock("/l", **options) as held:
+                return held
+
+        call = self.start(hold)
+        self.answer_grant()
+        return call
+
+    def answer_grant(self):
         self.answer("status", OK | {"cluster": "c"})
         self.answer("open_session", OK | {"session": "first"})
         self.answer("grant_lease", OK | {"lease": 7, "ttl": 10}, cluster="c")
-        return call.result(WAIT_SECONDS)
 
 
 @pytest.fixture
@@ -204,6 +217,40 @@ def test_on_macos_the_clock_counts_sleep(plain):
     plain.sys = SimpleNamespace(platform="darwin")
     plain.time = SimpleNamespace(CLOCK_MONOTONIC_RAW=4, clock_gettime={4: 7.0}.get)
     assert plain.now() == 7.0
+
+
+def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, node):
+    def ask_slowly(*arguments, ask=plain.ask_for_turn, **fields):
+        answer = ask(*arguments, **fields)
+        node.time += delays.pop(0)
+        return answer
+
+    plain.ask_for_turn, delays = ask_slowly, [0, 2.6, 5.1, 0]
+    call = node.begin_lock()
+    node.answer("lock", error("lock_pending") | PLACE, name="/l", lease=7, cluster="c")
+    for answer in error("lock_pending"), OK:
+        node.answer("lock", answer | PLACE, token=2, wait=2)
+        node.answer("keep_alive", OK)
+    node.answer("lock", OK | PLACE, token=2)
+    node.answer("revoke_lease", OK, lease=7)
+    assert call.result(WAIT_SECONDS) == ("/l/7", 2)
+
+
+@pytest.mark.parametrize(
+    ("answer", "reported"),
+    [
+        (error("lock_pending") | PLACE, "timeout"),
+        (error("lock_lost"), "lease_not_found"),
+        (error("bad_request") | {"message": "op must be one of put, get"}, "node_too_old"),
+        (error("bad_request"), "bad_request"),
+    ],
+)
+def test_a_contender_that_fails_says_why_and_leaves_the_line(node, answer, reported):
+    call = node.begin_lock(until=0)
+    node.answer("lock", error("lock_pending") | PLACE)
+    node.answer("lock", answer, token=2)
+    node.answer("revoke_lease", OK, lease=7)
+    assert call.exception(WAIT_SECONDS).error == reported
 
 
 def test_a_holder_without_answers_exits_before_its_lease_ends(plain, node):
