@@ -1,8 +1,10 @@
-// The load of node_client.py: `rates ENDPOINTS ROUNDS ETCD` or `memory ENDPOINTS CALLS`. Prints a table.
+// The load of node_client.py: `rates ENDPOINTS ROUNDS ETCD`, `memory ENDPOINTS CALLS` or
+// `locks ENDPOINTS ROUNDS PIDS`. Prints a table.
 
+import { readdirSync, readFileSync } from "node:fs";
 import { connect } from "assentd";
 
-const [what, endpoints, count, etcdUrl] = process.argv.slice(2);
+const [what, endpoints, count, last] = process.argv.slice(2);
 const client = await connect({ endpoints, keys: "" });
 const value = "v".repeat(256);
 const row = (...cells) => console.log(`| ${cells.join(" | ")} |`);
@@ -21,7 +23,7 @@ async function burst(call, callers, goesOn = (_, elapsedMs) => elapsedMs < 1000)
 
 async function rates(rounds) {
   const { Etcd3 } = await import("etcd3");
-  const etcd = new Etcd3({ hosts: etcdUrl });
+  const etcd = new Etcd3({ hosts: last });
   const sides = {
     put: [(key) => client.put(key, value), (key) => etcd.put(key).value(value).exec()],
     get: [(key) => client.get(key), (key) => etcd.get(key).string()],
@@ -50,5 +52,46 @@ async function memory(calls) {
   }
 }
 
-await { rates, memory }[what](Number(count));
+/** Returns the processor time of all nodes. */
+function nodesMicroseconds() {
+  const threads = last.split(",").flatMap((pid) => readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`));
+  return threads.reduce((sum, path) => sum + Number.parseInt(readFileSync(`${path}/schedstat`, "utf8"), 10) / 1000, 0);
+}
+
+/** Returns the nodes' time for a hand-over. Each holder joins again, so the line keeps its length. */
+async function handOver(contenders, ttlSeconds) {
+  const [first, measured] = [100, 1000];
+  const marks = [];
+  let holds = 0;
+  const work = () => {
+    if (++holds === first || holds === first + measured) marks.push(nodesMicroseconds());
+  };
+  const contend = async () => {
+    while (marks.length < 2) await client.lock("/bench/lock", work, { ttlSeconds });
+  };
+  let all;
+  const fill = async () => {
+    all = Promise.all(Array.from({ length: contenders }, contend));
+    for (let keys = 0; keys <= contenders; ) {
+      await new Promise((resolve) => setTimeout(resolve, 200));
+      keys = 0;
+      for await (const _ of client.list("/bench/lock/")) keys++;
+    }
+  };
+  await client.lock("/bench/lock", fill, { ttlSeconds });
+  await all;
+  return (marks[1] - marks[0]) / measured;
+}
+
+async function locks(rounds) {
+  console.log("| TTL, s | 64 contenders, µs | 1000 contenders, µs | ratio | target |\n|---|---|---|---|---|");
+  for (const ttlSeconds of [600, 10]) {
+    const found = [];
+    while (found.length < rounds) found.push([await handOver(64, ttlSeconds), await handOver(1000, ttlSeconds)]);
+    const costs = [0, 1].map((side) => median(found.map((pair) => pair[side])).toFixed(0));
+    row(ttlSeconds, ...costs, median(found.map(([few, many]) => many / few)).toFixed(2), 1.3);
+  }
+}
+
+await { rates, memory, locks }[what](Number(count));
 await client.close();

@@ -22,21 +22,27 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.node_client", description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--calls", type=int, default=1_000_000, help="over which the memory is measured")
+    parser.add_argument("--locks", action="store_true", help="measure only a lock's hand-over, without etcd")
     options = parser.parse_args()
-    if (binary := newest_etcd()) is None or shutil.which("npm") is None:
+    binary = None if options.locks else newest_etcd()
+    if not (binary or options.locks) or shutil.which("npm") is None:
         parser.error("this needs npm and etcd: see bench/README.md")
     end_orderly()
     keep_bytecode()
     with data_directory(None) as directory, ProcessCluster(directory / "nodes") as cluster:
-        package.install(directory, package.pack(package.build(directory / "source"), directory), PEER)
+        packed = package.pack(package.build(directory / "source"), directory)
+        package.install(directory, packed, *([PEER] if binary else []))
         load = shutil.copy(Path(__file__).with_suffix(".mjs"), directory)
         node_version = subprocess.check_output(["node", "--version"], text=True).strip()
-        say(f"{machine(directory)}; Node.js {node_version}; {etcd_version(binary)}")
+        say(f"{machine(directory)}; Node.js {node_version}; {etcd_version(binary) if binary else 'no etcd'}")
 
         def run(what: str, *words: object) -> None:
             command = "node", "--expose-gc", load, what, ",".join(cluster.endpoints), *map(str, words)
             subprocess.run(command, check=True, timeout=RUN_SECONDS)
 
+        if binary is None:
+            run("locks", options.rounds, ",".join(str(cluster.pid(name)) for name in cluster.names))
+            return
         with EtcdCluster(binary, directory / "etcd") as etcd:
             run("rates", options.rounds, etcd.urls[etcd.wait_for_leader(START_SECONDS)])
         run("memory", options.calls)

@@ -13,7 +13,7 @@ from functools import partial
 from statistics import median
 
 from bench.harness import data_directory, end_orderly, keep_bytecode, say
-from bench.json_puts import clients, rates
+from bench.json_puts import clients, locks, rates
 from bench.json_puts.nodes import Figures
 from bench.machine_description import machine
 from tests.harness.process_cluster import ProcessCluster
@@ -33,6 +33,13 @@ def bursts(seconds: float) -> Iterator[tuple[str, Ways]]:
             if op == "put":
                 ways[f"JSON at {place}, in a session"] = partial(in_json, has_session=True)
         yield f"{op}, {in_flight} in flight", ways
+    for work, count, callers in (
+        ("a free lock", 1, 1),
+        ("16 locks with 4 callers", 16, 4),
+        ("a lock with 64 callers", 1, 64),
+    ):
+        contest = locks.Contest(count, callers, seconds)
+        yield work, {PYTHON: contest.from_python, "JSON at the leader": contest.in_json}
 
 
 def programs() -> Iterator[tuple[str, Ways]]:
@@ -47,6 +54,7 @@ def programs() -> Iterator[tuple[str, Ways]]:
             {PYTHON: partial(run, clients.python_client), "the example": partial(run, clients.example)},
         )
     yield "10 000 idle waits", {"JSON at the leader": clients.idle_waits}
+    yield "10 000 waiters at once", {"JSON at the leader": locks.idle_waiters}
 
 
 def selected(work: str, ways: Ways, pattern: str) -> Ways:
@@ -83,7 +91,7 @@ def lines(work: str, found: dict[str, list[Figures]]) -> Iterator[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.json_puts", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=1.0, help="of a burst of puts or gets")
+    parser.add_argument("--seconds", type=float, default=1.0, help="of a burst of puts, gets or locks")
     parser.add_argument("--rows", default="", metavar="REGEX")
     options = parser.parse_args()
     end_orderly()
