@@ -28,6 +28,7 @@ class LinkHealth:
     def __init__(self, link: Link) -> None:
         self._link = link
         self.heard_at = 0.0  # when its node last sent anything
+        self.gap_ended_at = float("-inf")  # when it last did so after GAP_SECONDS
         self.served_at = 0.0  # when it last answered a call
         self._busy_until = float("-inf")
         self._silence_factor = 1  # for a while after a drop, it may be silent for longer by this factor
@@ -131,7 +132,13 @@ class LinkHealth:
         since = self._link.connection.unanswered_since
         return since if since >= self.heard_at else NEVER
 
+    def note_gap(self, now: float) -> None:
+        """Called before `heard_at` moves."""
+        if now - self.heard_at > timeouts.GAP_SECONDS:
+            self.gap_ended_at = now
+
     def note_late_answer(self, now: float) -> None:
         """Called when a frame arrives after a silence. Marks the node as busy if the answer was slow."""
+        self.note_gap(now)
         if self.silent_seconds(now) > timeouts.SLOW_SECONDS:
             self._busy_until = now + timeouts.BUSY_SECONDS
