@@ -101,10 +101,11 @@ def test_a_wait_ends_with_its_right_and_outlasts_other_changes_of_users(service)
 
 def test_waiters_count_as_watches_of_their_user_and_have_its_limit(service):
     service.change_user(codes.SET_LIMIT, Limits._fields.index("watches"), 3)
-    claim(service, 1)
-    asker = Asker(service, WEB)
-    asker.wait(*[(2, claim(service, 2))] * 4)
-    assert asker.answers() == {4: "overloaded"}
+    first, second, asker = (1, claim(service, 1)), (2, claim(service, 2)), Asker(service, WEB)
+    asker.wait(*[second] * 4, first)
+    assert asker.answers() == {4: "overloaded", 5: HELD}, (
+        "those behind it must not keep the first from its turn"
+    )
     assert service.metric(service.leading, "user_watches")["web"] == 3
     _, users = service.gateway(service.leading)._overview._loads(service.gateway(service.leading).now())
     assert {each.user: each.watches for each in users}["web"] == 3
