@@ -236,6 +236,17 @@ def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, n
     assert call.result(WAIT_SECONDS) == ("/l/7", 2)
 
 
+def test_a_waiter_that_may_have_been_frozen_confirms_its_turn(node):
+    call = node.begin_lock()
+    node.answer("lock", error("lock_pending") | PLACE)
+    connection = node.take("lock", wait=2)
+    node.time += 1.5
+    node.send(connection, OK | PLACE)
+    node.answer("lock", error("lock_lost"), token=2)
+    node.answer("revoke_lease", OK, lease=7)
+    assert call.exception(WAIT_SECONDS).error == "lease_not_found"
+
+
 @pytest.mark.parametrize(
     ("answer", "reported"),
     [
