@@ -14,7 +14,8 @@ from kvstore.protocol import watch
 from kvstore.protocol.admin import ListMembers, encode_admin
 from kvstore.protocol.clients import LIST, encode_verb
 from kvstore.protocol.snapshot_requests import Open, encode_snapshot_request
-from kvstore.protocol_codes import CLIENTS
+from kvstore.protocol.turns import turn_body
+from kvstore.protocol_codes import CLIENTS, WAIT
 
 KEY, VALUE = b"/app/x", b"30"
 LOCK = b"/lock"
@@ -59,6 +60,7 @@ def examples() -> dict[str, list[bytes]]:
         "put refused": [protocol.encode_refused(2, 1, *not_leader)],
         "range request": [protocol.encode_request(protocol.READ, 3, 5000, [get_prefix])],
         "place request": [protocol.encode_request(protocol.WRITE, 9, 5000, [_claim_body()])],
+        "wait request": [protocol.encode_request(WAIT, 14, 5000, [turn_body(LOCK, 0, _Lease.id, 8, 2500)])],
         "status request": [protocol.encode_request(protocol.STATUS, 4, 1000, [])],
         "metrics request": [protocol.encode_request(protocol.METRICS, 12, 1000, [])],
         "clients request": [protocol.encode_request(CLIENTS, 13, 1000, [encode_verb(LIST)])],

@@ -94,7 +94,7 @@ def test_it_answers_who_it_is_and_refuses_everything_else(tmp_path: Path) -> Non
         refusal = room.ask(kind, [b"\x90", b"\x90"])
         assert isinstance(refusal, Refusal)
         assert (refusal.code, refusal.request_count) == (protocol.NOT_MEMBER, 2)
-    bad = room.ask(9, [b""])
+    bad = room.ask(99, [b""])
     assert isinstance(bad, Refusal) and bad.code == protocol.BAD_FRAME
     assert room.admin(ListMembers())[::2] == [protocol.CHANGE_REFUSED, "not_initialised"]
     refused = room.ask(protocol.ADMIN, [b"\xc1"])

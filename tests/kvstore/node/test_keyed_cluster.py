@@ -12,6 +12,7 @@ from kvstore import protocol, protocol_codes
 from kvstore.key_files import ClusterKeys, key_text, pair_of
 from kvstore.protocol import Refusal, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body, keepalive_body, revoke_body, time_to_live_body
+from kvstore.protocol.turns import turn_body
 from kvstore.protocol.users import user_body, user_tag_of
 from tests.harness.memory_cluster import STEP_SECONDS, Caller, MemoryCluster
 from tests.kvstore.node.admin_requests import ADMIN_REQUESTS
@@ -137,6 +138,7 @@ def test_the_observer_may_ask_nodes_about_themselves_and_nothing_else(cluster: M
         protocol.ADMIN: [admin.encode_admin(admin.ListMembers())],
         protocol.SNAPSHOT: [snapshot_requests.encode_snapshot_request(snapshot_requests.Open(nonce))],
         protocol_codes.CLIENTS: [clients.encode_verb(clients.LIST)],
+        protocol_codes.WAIT: [turn_body(b"/app", 0, 1, 1, 1000)],
     }
     assert {*requests, protocol.STATUS, protocol.METRICS} == {*protocol_codes.REQUEST_KINDS}
     for kind, bodies in requests.items():
