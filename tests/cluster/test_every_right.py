@@ -25,6 +25,7 @@ from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body
 from kvstore.protocol.operations import WRITES
+from kvstore.protocol.turns import turn_body
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -159,6 +160,7 @@ def test_each_request_beside_the_log_is_refused_to_a_bare_socket(world: World) -
         rows.append((protocol.SNAPSHOT, snapshot_requests.encode_snapshot_request(request), allowed))
     rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.LIST), OPERATORS))
     rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.PATHS), ADMIN))
+    rows.append((protocol_codes.WAIT, turn_body(b"/app/lock", 0, 1, 1, 1000), READERS))
     for kind, body, allowed in rows:
         for name in others(allowed):
             assert world.ask(name, kind, [body])[0][0] == protocol_codes.PERMISSION_DENIED, (name, kind, body)
