@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 
@@ -46,6 +47,19 @@ class LibraryCannotStart(CopyableError):
     def __init__(self, reason: str) -> None:
         super().__init__(f"ZeroMQ cannot start: {reason}")
         self.reason = reason
+
+
+class NeedsPosix(CopyableError):
+    """Actors need poll(), and replicas a disk with POSIX's calls. The program has to run elsewhere."""
+
+    __slots__ = ()
+
+
+def require_posix(what: str) -> None:
+    """Raises NeedsPosix on Windows."""
+    if os.name != "posix":
+        remedy = "Run this program in the Windows Subsystem for Linux (WSL) or in a container"
+        raise NeedsPosix(f"{what} does not work on Windows. {remedy}")
 
 
 class NoEncryption(CopyableError):

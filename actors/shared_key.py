@@ -17,6 +17,7 @@ from zmq.utils import z85
 
 from actors import sockets
 from actors.connection_permissions import EVERYTHING, KEY_BYTES, Extent, KeyPair
+from actors.errors import require_posix
 
 _HEAD = b"assent-replica-key-1:"  # with the number of the format
 _CONTENT = re.compile(_HEAD + rb"([0-9a-f]{64})\s*")
@@ -33,6 +34,7 @@ log = logging.getLogger("actors")
 
 def make_key_file(path: Path | str) -> None:
     """Write a new secret durably, with mode 600. Raises FileExistsError rather than replace one."""
+    require_posix("making a key file of replicas")
     folder = Path(path).parent
     with tempfile.NamedTemporaryFile(dir=folder) as draft:  # its mode is 600
         draft.write(_HEAD + secrets.token_hex(KEY_BYTES).encode() + b"\n")

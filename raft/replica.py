@@ -22,6 +22,7 @@ from typing import Any
 from weakref import WeakSet
 
 from actors import Clock, SystemClock, Transport, ZeroMqTransport
+from actors.errors import require_posix
 from actors.own_port import drop_inherited, with_scheme, without_wildcard
 from actors.shared_key import SharedKey, make_key_file
 from raft.actor_messages import ChangeConfiguration, Reason
@@ -92,6 +93,7 @@ class Replica(CommandApi, OperatorApi):
         `storage` is a directory for the write-ahead log, or a Storage. Raises StorageError if it cannot be
         used, and EndpointUnusable if the endpoint cannot be bound.
         """
+        require_posix("a replica")
         if node_id not in members:
             raise BadArgument(f"{node_id!r} is not among the members {sorted(members)}: use one of them")
         check_names(members)
@@ -389,6 +391,7 @@ def recover(directory: Path | str, members: Mapping[NodeId, str]) -> None:
     the old cluster are refused from then on. A replica that another leader has fenced is taken, and one with
     a wrong state is not. Raises StorageError. After an interruption, call it again.
     """
+    require_posix("the recovery of a replica")
     check_names(members, members)
     endpoints = {node_id: with_scheme(address) for node_id, address in members.items()}
     endpoints = {node_id: without_wildcard(each, endpoints.values()) for node_id, each in endpoints.items()}
@@ -405,7 +408,8 @@ def _after_fork() -> None:
         replica._leave_to_parent()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows loads this file, and refuses a replica
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 def _abandon(request: Request, abandonment: Abandonment) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from kvstore.cli import output
 from kvstore.cli.params import POSITIVE
 from kvstore.errors import Compacted, FutureRevision
 from kvstore.protocol_codes import MAX_MESSAGE_BYTES
+from kvstore.this_system import text_of
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -95,7 +95,7 @@ def explained() -> Iterator[None]:
 
 def name_way_back(path: bytes, revision: int, *, is_prefix: bool = False) -> None:
     """Is for a command that took several revisions after `revision`, and could not mark them all."""
-    words = ["assent", "revert", os.fsdecode(path), "--to", str(revision), *["--prefix"] * is_prefix]
+    words = ["assent", "revert", text_of(path), "--to", str(revision), *["--prefix"] * is_prefix]
     output.say(
         "assent: a long message or value left no room to mark the revisions of this command, so an undo may "
         f"take only a part of it. `{shlex.join(words)}` takes it all back"

@@ -18,6 +18,7 @@ from click.core import ParameterSource
 
 from kvstore import default_endpoints
 from kvstore.protocol_codes import MAX_BODY_BYTES
+from kvstore.this_system import bytes_of
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, Client
@@ -188,7 +189,7 @@ class Invocation:
         variables = {default_endpoints.VARIABLE.encode(): ",".join(self.endpoints).encode()}
         if self.key_file is not None:
             path = os.path.abspath(self.key_file) if self.key_file else ""
-            variables[default_endpoints.KEYS_VARIABLE.encode()] = os.fsencode(path)
+            variables[default_endpoints.KEYS_VARIABLE.encode()] = bytes_of(path)
         return variables
 
 

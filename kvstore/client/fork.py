@@ -18,6 +18,7 @@ from typing import Any, NoReturn, Protocol
 from weakref import WeakSet
 
 from kvstore.client.logger import client_log
+from kvstore.this_system import after_fork
 
 
 class Registered(Protocol):
@@ -123,5 +124,4 @@ def _tell_of_exit() -> None:
 
 
 atexit.register(_tell_of_exit)  # before the program can register anything, so it runs after all of that
-if sys.platform != "win32":
-    os.register_at_fork(after_in_child=_tell_child)
+after_fork(_tell_child)

@@ -9,7 +9,6 @@ import base64
 import http.client
 import json
 import re
-import selectors
 import ssl
 import weakref
 from collections.abc import Iterator
@@ -20,6 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 from kvstore.errors import AssentError
 from kvstore.move.etcd_access import Access, tunnel_for
+from kvstore.this_system import READABLE, new_poll
 
 MIN_SECONDS: Final = 30.0  # for an answer of etcd, which may be a page of large values
 _MAX_SECONDS: Final = 86_400.0
@@ -217,9 +217,9 @@ class Gateway:
 
 def _has_ended(idle: http.client.HTTPConnection) -> bool:
     """etcd or a load balancer may hang up between two requests. Nothing else arrives then."""
-    with selectors.PollSelector() as selector:
-        selector.register(idle.sock, selectors.EVENT_READ)
-        return bool(selector.select(0))
+    poll = new_poll()
+    poll.register(idle.sock.fileno(), READABLE)
+    return bool(poll.poll(0))
 
 
 def _close_all(connections: list[http.client.HTTPConnection]) -> None:

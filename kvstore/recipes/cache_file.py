@@ -18,11 +18,10 @@ import hashlib
 import math
 import os
 import re
-import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from itertools import count
 from typing import Final, NamedTuple, TypeAlias
 
@@ -33,6 +32,7 @@ from kvstore.client.logger import client_log
 from kvstore.client.results import KeyValue
 from kvstore.durable_files import durable_file, make_durable_directory
 from kvstore.errors import NotApplied
+from kvstore.this_system import folder_lock
 
 FORMAT_VERSION: Final = 1
 SAVE_SECONDS: Final = 1.0  # the least time between two writes, while the cache follows changes
@@ -222,7 +222,7 @@ class CacheFile:
         with ExitStack() as until_named:
 
             def before_naming(_: int) -> None:
-                until_named.enter_context(_locked(folder))
+                until_named.enter_context(folder_lock(folder, _LOCK_SECONDS))
                 self._check_older(state, is_newest)
                 self._keep_unusable()
 
@@ -257,28 +257,6 @@ class CacheFile:
             with suppress(FileNotFoundError):
                 os.replace(self.path, self.path + ".unusable")
             self._is_unusable = False
-
-
-@contextmanager
-def _locked(folder: str) -> Iterator[None]:
-    """Keeps other processes from replacing a file in the folder, where the file system has such locks.
-
-    A process that was stopped with the lock must not hold up the others, so the wait has an end.
-    """
-    with ExitStack() as stack:
-        if sys.platform != "win32":
-            import fcntl
-
-            ends_at = time.monotonic() + _LOCK_SECONDS
-            with suppress(OSError):
-                stack.callback(os.close, descriptor := os.open(folder, os.O_RDONLY))
-                while time.monotonic() < ends_at:
-                    with suppress(BlockingIOError):
-                        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                        stack.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)  # a child may have a copy
-                        break
-                    time.sleep(0.002)
-        yield
 
 
 def _checksum(body: bytes) -> bytes:

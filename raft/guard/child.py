@@ -6,7 +6,6 @@ therefore have a timeout. The child sends frames through a pipe: a kind, a lengt
 
 from __future__ import annotations
 
-import fcntl
 import gc
 import os
 import signal
@@ -68,6 +67,8 @@ class Child:
         self._forks, self._parent = forks, os.getpid()
         self._buffer = bytearray()
         self._heard_at = forks.now()
+        import fcntl  # not at the top, so that Windows can load the library
+
         reading, writing = os.pipe()
         try:
             with suppress(AttributeError, OSError):  # only Linux can widen a pipe

@@ -26,6 +26,7 @@ from kvstore.default_endpoints import LOCAL_CLUSTER
 from kvstore.errors import AssentError, PermissionDenied
 from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
+from kvstore.this_system import socket_file_family
 
 if TYPE_CHECKING:
     from kvstore.client import Client, KeptPath
@@ -212,6 +213,6 @@ def _connect(address: str | tuple[str, int], seconds: float) -> None:
     if isinstance(address, tuple):
         socket.create_connection(address, seconds).close()
         return
-    with socket.socket(socket.AF_UNIX) as plain:
+    with socket.socket(socket_file_family()) as plain:
         plain.settimeout(seconds)
         plain.connect(address)

@@ -7,7 +7,6 @@ look like those of put, get and del. This module knows the blocking client and h
 from __future__ import annotations
 
 import io
-import os
 import shlex
 from typing import TYPE_CHECKING, Any, cast
 
@@ -20,6 +19,7 @@ from kvstore.cli.moments import MESSAGE
 from kvstore.cli.options import Invocation, read_at_most
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
 from kvstore.protocol_codes import MAX_BODY_BYTES
+from kvstore.this_system import bytes_of, text_of
 
 if TYPE_CHECKING:
     from kvstore.client import Compare, KeyValue, Operation, TxnResult
@@ -79,7 +79,7 @@ def txn(
     statements = {"when": list(when), "then": list(then), "else": list(otherwise)}
     # Quotes, escapes and comments make a file longer than its request.
     for line in io.BytesIO(read_at_most(file, 16 * MAX_BODY_BYTES, "the file") if file else b""):
-        _sort_in(statements, os.fsdecode(line).strip())
+        _sort_in(statements, text_of(line).strip())
     if not any(statements.values()):
         raise click.UsageError("nothing to do: give --when, --then, --else or --file")
     compares = [cast("Compare", _parsed(_COMPARES, words)) for words in statements["when"]]
@@ -150,7 +150,7 @@ def _number_command(name: str) -> click.Command:
 def _value(key: str, sign: str, value: str, prefix: bool) -> Compare:
     from kvstore.client import Compare
 
-    return Compare.value(key_bytes(key), cast("Sign", sign), os.fsencode(value), prefix=prefix)
+    return Compare.value(key_bytes(key), cast("Sign", sign), bytes_of(value), prefix=prefix)
 
 
 @click.command("exists", add_help_option=False)
@@ -184,7 +184,7 @@ def _put(key: str, value: str | None, **options: Any) -> Operation:
 
     if (value is None) is not options["ignore_value"]:
         raise click.UsageError("put needs either a VALUE or --ignore-value")
-    return Operation.put(key_bytes(key), os.fsencode(value or ""), **options)
+    return Operation.put(key_bytes(key), bytes_of(value or ""), **options)
 
 
 @click.command("get", add_help_option=False)

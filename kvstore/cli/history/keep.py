@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -23,6 +22,7 @@ from kvstore.client.history_results import time_of
 from kvstore.durations import format_duration
 from kvstore.errors import UpgradeNeeded
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
+from kvstore.this_system import text_of
 
 if TYPE_CHECKING:
     from kvstore.client import Client, KeptPath
@@ -171,7 +171,7 @@ def _change(
         "assent",
         "history",
         "keep",
-        os.fsdecode(root),
+        text_of(root),
         f"{kept.seconds}s",
         "--bytes",
         str(kept.max_bytes),

@@ -37,6 +37,7 @@ from kvstore.client.ops.pieces import has_room_for_mark
 from kvstore.errors import AssentError, Compacted, PermissionDenied, QuotaExceeded
 from kvstore.protocol import prefix_range, range_body, split_results
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
+from kvstore.this_system import bytes_of, text_of
 
 if TYPE_CHECKING:
     from kvstore.client import Applied, Client, KeyValue, Plan
@@ -221,10 +222,10 @@ def _revert_plan(
 ) -> _Repair:
     def command(revision: int) -> str:
         flags = _flags(prefix=keys.match == "prefix", jobs=jobs)
-        return shlex.join(["assent", "revert", os.fsdecode(keys.name), *source.words(revision), *flags])
+        return shlex.join(["assent", "revert", text_of(keys.name), *source.words(revision), *flags])
 
     subject = b"revert %s %s" % (keys.match.encode(), keys.name)
-    plans = _saved_plans(ctx, client, subject + (b"\0" + os.fsencode(source.name) if source.backup else b""))
+    plans = _saved_plans(ctx, client, subject + (b"\0" + bytes_of(source.name) if source.backup else b""))
     # Without --to, an archive stands for its newest moment, which moves on as well.
     moment = datetime.now(UTC) if when is None and source.is_archive else when
     typed = ctx.meta.get("assent.typed_moment", "the newest moment")
@@ -237,7 +238,7 @@ def _revert_plan(
         seen = _present_revision(client, keys.name)
     try:
         plan, goal = _plan_from(client, keys, source, when, jobs=jobs)
-        saved = Saved(plan, f"revert {os.fsdecode(keys.name)} to {goal}", typed, time, seen)
+        saved = Saved(plan, f"revert {text_of(keys.name)} to {goal}", typed, time, seen)
         earlier = plans.load(plan.revision)
     except Compacted:
         if not isinstance(when, int) or (earlier := plans.load(when)) is None:
@@ -309,7 +310,7 @@ def _records_in(machine: StoreMachine, root: bytes, is_prefix: bool) -> list[Key
             break
         start = page.items[-1].key + b"\0"
     if not records:  # more likely the wrong file than the wish to delete everything
-        raise exit_codes.KeyNotFound(f"the backup has nothing below {os.fsdecode(root)}; nothing was changed")
+        raise exit_codes.KeyNotFound(f"the backup has nothing below {text_of(root)}; nothing was changed")
     return records
 
 

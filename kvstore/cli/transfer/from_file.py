@@ -5,7 +5,6 @@ Knows files and their formats, but not the store. Nothing is stored unless the w
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from textwrap import shorten
@@ -25,6 +24,7 @@ from kvstore.cli.transfer.changes import Contents
 from kvstore.errors import TreeError
 from kvstore.plain_text import decode
 from kvstore.protocol import MAX_KEY_BYTES, MAX_PUT_BYTES
+from kvstore.this_system import text_of
 
 _MAX_FILE_BYTES = 1 << 30
 
@@ -84,7 +84,7 @@ def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
         how = f"are stored below {prefix}" if own.is_moved else "keep their names"
         output.say(f"{file} is from `assent get`: its keys {how}")
         for key, reason in own.left_out:
-            output.say(f"left out {os.fsdecode(key)}: {reason}")
+            output.say(f"left out {text_of(key)}: {reason}")
         left_out = [key for key, _ in own.left_out]
         return Contents(own.items, skipped=_moved(left_out, prefix) if own.is_moved else left_out)
     if dump is not None:
@@ -93,7 +93,7 @@ def _contents_of(file: str, prefix: str, reading: Reading) -> Contents:
         if flagged := count_flagged(tree):
             output.say(f"the flags of {output.counted(flagged, 'key')} are left out: a key here has none")
         for key in leased_keys(tree):
-            output.say(f"left out {os.fsdecode(key)}: it belonged to a lease")
+            output.say(f"left out {text_of(key)}: it belonged to a lease")
         return Contents(items, skipped=_moved(leased_keys(tree), prefix))
     if lacks_only_flags(tree):
         output.say(f'{file} is stored as a list. If it is for Consul, give each row "flags": 0')

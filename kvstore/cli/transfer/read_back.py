@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 from kvstore.cli.formats import registry
@@ -11,6 +10,7 @@ from kvstore.cli.formats.own import own_dump
 from kvstore.cli.formats.tree import Item, flatten
 from kvstore.errors import TreeError
 from kvstore.plain_text import decode
+from kvstore.this_system import text_of
 
 
 def notes_on_export(data: bytes, format_name: str, prefix: str, stored: list[Item]) -> Iterator[str]:
@@ -25,10 +25,10 @@ def notes_on_export(data: bytes, format_name: str, prefix: str, stored: list[Ite
         return
     for key, value in stored:
         if key not in back:
-            yield f"{os.fsdecode(key)}: an import of this file would not give back a key of this name"
+            yield f"{text_of(key)}: an import of this file would not give back a key of this name"
         elif back[key] != value:
             remedy = ", unless it has --keep-types" if with_types.get(key) == value else ""
-            yield f"{os.fsdecode(key)}: an import of this file would change the value{remedy}"
+            yield f"{text_of(key)}: an import of this file would change the value{remedy}"
 
 
 def _read(

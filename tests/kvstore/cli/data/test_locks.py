@@ -21,9 +21,10 @@ from click.testing import CliRunner
 
 from actors import ManualClock
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.data import descendants, guard_process, locks
+from kvstore.cli.data import locks
 from kvstore.client import Client, logger
 from kvstore.client_lease_clock import LOOK_SECONDS
+from kvstore.posix import descendants, guard_process
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import (
     WAIT_SECONDS,
@@ -336,7 +337,7 @@ def test_what_a_command_leaves_behind_when_it_ends_by_itself_stays(cluster):
 AS_FIRST_PROCESS = """
 import sys
 from kvstore.cli import run
-from kvstore.cli.data.descendants import adopt_orphans
+from kvstore.posix.descendants import adopt_orphans
 adopt_orphans()
 sys.exit(run(sys.argv[1:]))
 """

@@ -15,7 +15,6 @@ from unittest.mock import Mock
 import pytest
 import zmq
 
-from kvstore.client.engine import sockets
 from tests.actors.world import DEADLINE_SECONDS
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.busy_client import Heard, await_welcome, connect
@@ -115,7 +114,7 @@ def test_three_probes_without_an_answer_end_a_connection_where_the_system_has_no
 @pytest.fixture
 def watch_on_macos(monkeypatch):
     """Yields a watch's connection and its far end. As on macOS, a poll for no event reports nothing."""
-    monkeypatch.setattr(sockets, "sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr("kvstore.posix.calls.sys", SimpleNamespace(platform="darwin"))
     monkeypatch.setattr(zmq, "zmq_poll", lambda *_: [])
     heard = Heard()
     end, found = connect(heard.connections, 2), heard.connections._connections[2]
@@ -139,5 +138,5 @@ def test_the_guard_against_an_abort_sees_a_broken_connection_on_macos(watch_on_m
 def test_that_guard_leaves_a_sound_connection_alone(watch_on_macos, monkeypatch) -> None:
     found, _ = watch_on_macos
     assert not found.has_broken_link() and not found.has_broken_link(), "it must not close the descriptor"
-    monkeypatch.setattr(sockets, "fromfd", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+    monkeypatch.setattr("socket.fromfd", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
     assert not found.has_broken_link()

@@ -19,8 +19,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from kvstore.cli.data.descendants import adopt_orphans, has_members, signal_all, signal_each
 from kvstore.client_lease_clock import LOOK_SECONDS, lease_now
+from kvstore.posix.descendants import adopt_orphans, has_members, signal_all, signal_each
 
 GRACE_SECONDS: Final = 0.5  # from SIGTERM to SIGKILL
 SPARE_SECONDS: Final = 0.2  # from SIGKILL to the moment when another client may hold the claim

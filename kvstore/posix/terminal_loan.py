@@ -92,7 +92,7 @@ def _is_below_foreground_lock() -> bool:
         return False  # `assent cron` sets the lock's variable, too, but lends no terminal
     if os.getppid() != os.getpgrp():  # the lock's guard leads this group, and sees only its own child stop
         return False
-    from kvstore.cli.data.descendants import parent_and_group
+    from kvstore.posix.descendants import parent_and_group
 
     with suppress(OSError), open("/dev/tty", "rb", buffering=0) as terminal:
         guard = parent_and_group(os.getppid())

@@ -15,9 +15,11 @@ from contextlib import suppress
 from types import FrameType
 from typing import Final
 
-from kvstore.cli.data.child import CommandUnusable, signal_group
-from kvstore.cli.data.descendants import collect_orphans, has_members, signal_all, signal_each
-from kvstore.cli.data.guard_process import (
+from kvstore.client_lease_clock import lease_now
+from kvstore.command_unusable import CommandUnusable
+from kvstore.posix.child_command import signal_group
+from kvstore.posix.descendants import collect_orphans, has_members, signal_all, signal_each
+from kvstore.posix.guard_process import (
     CHANGED,
     FAILED,
     LEFT,
@@ -28,7 +30,6 @@ from kvstore.cli.data.guard_process import (
     readable_signals,
     run_guard,
 )
-from kvstore.client_lease_clock import lease_now
 
 PARTS: Final = 20  # how many updates the guard gets within the claim's remaining time
 LONGEST_PAUSE_SECONDS: Final = 0.25  # between two of them, so that a claim that is taken away ends soon
