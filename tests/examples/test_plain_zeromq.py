@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -234,6 +234,23 @@ def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, n
     node.answer("lock", OK | PLACE, token=2)
     node.answer("revoke_lease", OK, lease=7)
     assert call.result(WAIT_SECONDS) == ("/l/7", 2)
+
+
+@pytest.mark.parametrize(("heard", "is_held"), [("---", False), ("--p--h", True)])
+def test_a_waiter_whose_node_only_renews_leaves_the_line(plain, heard, is_held):
+    """A lagging follower forwards renewals, and answers no read. `p` is pending, `h` held, `-` silence."""
+    answers = list(heard)
+
+    def ask(*_, **__):
+        if (answer := answers.pop(0)) == "-":
+            raise plain.Failed("timeout", "silence")
+        return {"ok": answer == "h"}
+
+    plain.ask_for_turn, plain.now = ask, lambda: 0.0
+    lease = SimpleNamespace(ttl=10, renew_if_due=lambda: None, time_at=lambda share: 10 * share)
+    with nullcontext() if is_held else pytest.raises(plain.Failed, match="whose turn"):
+        plain.wait_for_turn("/l", "/l/7", 2, lease, float("inf"))
+    assert not answers
 
 
 def test_a_waiter_that_may_have_been_frozen_confirms_its_turn(node):

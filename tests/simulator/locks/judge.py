@@ -22,7 +22,7 @@ class Attempt:
     folder: int
     lease: int = 0
     token: int = 0
-    valid_until: float = 0.0  # the lease lasts at least so long
+    valid_until: float = 0.0  # the lease lasts at least this long
     due_since: float | None = None  # after the faults: since when its turn has come
 
     @property
