@@ -148,6 +148,18 @@ def folder_lock(folder: str, seconds: float) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def scratch_path(prefix: str) -> Iterator[str]:
+    """Yields the path of a private file below TMPDIR. It has no name there, so a killed process leaves none.
+
+    On macOS, all who open that path share one offset.
+    """
+    import tempfile
+
+    with tempfile.TemporaryFile(prefix=prefix) as file:
+        yield f"/dev/fd/{file.fileno()}"
+
+
 def is_public(file: BinaryIO) -> bool:
     """Tells whether every user of the machine is known to be able to read the file."""
     return bool(os.fstat(file.fileno()).st_mode & stat.S_IROTH)

@@ -11,8 +11,8 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from kvstore.windows import console, files, sockets
@@ -84,6 +84,20 @@ def create_file(path: str, mode: int, like: str = "") -> int:
 
 def folder_lock(folder: str, seconds: float) -> AbstractContextManager[None]:
     return nullcontext()  # a folder has no lock here
+
+
+@contextmanager
+def scratch_path(prefix: str) -> Iterator[str]:
+    """A killed process leaves the file, because open() cannot read one that Windows is to delete."""
+    import tempfile
+
+    path = os.path.join(tempfile.gettempdir(), prefix + os.urandom(8).hex())
+    os.close(files.open_private(path, must_be_new=True))
+    try:
+        yield path
+    finally:
+        with suppress(OSError):  # a reader that has failed may still have it open
+            os.unlink(path)
 
 
 def is_public(file: BinaryIO) -> bool:
