@@ -65,6 +65,7 @@ nav:
       - Overview: README.md
       - docs/tour.md
       - docs/tutorial.md
+      - docs/windows.md
       - docs/coming-from.md
       - docs/evidence.md
       - docs/compatibility.md
