@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import ctypes
-import fcntl
 import socket
 import struct
-import termios
+import sys
 import time
 from contextlib import suppress
 
@@ -16,6 +15,8 @@ GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x00" + b"NULL".ljust(20, b"\0") + byt
 # A heartbeat of ZMTP as earlier clients and nodes send it, with the time after which silence is the end.
 PING = b"\x04\x07\x04PING" + (15).to_bytes(2, "big")
 _SO_ATTACH_FILTER = 26  # of Linux; socket has no name for it
+_SO_NWRITE = 0x1024  # of macOS
+_NO_LINGERING = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 _DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)  # one instruction: let in 0 bytes
 
 
@@ -51,10 +52,10 @@ class FarEnd:
     def break_off(self) -> None:
         """Ends as the connection of a killed process does, once all that was sent has arrived."""
         ends_at = time.monotonic() + DEADLINE_SECONDS
-        while struct.unpack("i", fcntl.ioctl(self._connection, termios.TIOCOUTQ, bytes(4)))[0]:
+        while _unsent_bytes(self._connection):
             assert time.monotonic() < ends_at, "what was sent does not arrive"
             time.sleep(0.001)
-        self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGERING)
         self._connection.close()
 
     def vanish(self) -> None:
@@ -63,6 +64,17 @@ class FarEnd:
 
     def close(self) -> None:
         self._connection.close()
+
+
+def _unsent_bytes(connection: socket.socket) -> int:
+    if sys.platform == "win32":
+        return 0  # it has no call for this
+    if sys.platform == "darwin":
+        return connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
+    import fcntl
+    import termios
+
+    return struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0]
 
 
 def go_deaf(connection: socket.socket) -> None:

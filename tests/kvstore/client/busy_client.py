@@ -6,7 +6,6 @@ The argument names the scene. It says "lives" when it has noticed the end of eac
 
 from __future__ import annotations
 
-import resource
 import select
 import socket
 import sys
@@ -19,6 +18,7 @@ from kvstore.client.engine import sockets
 from kvstore.client.engine.sockets import Connections
 from tests.actors.by_hand import PING, FarEnd, message
 from tests.actors.world import DEADLINE_SECONDS
+from tests.harness.systems import allow_all_files, forbid_core_files
 
 BUSY_SECONDS = 0.2
 SHORT_QUEUE = 100  # libzmq does the same with it as with a long one, and it is soon full and soon read
@@ -123,9 +123,8 @@ def reconnect() -> None:
 
 
 def main(scene: str) -> None:
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    forbid_core_files()
+    allow_all_files()
     if scene == "long queues":
         # More is said than fits into the queue of a watch, or did once into that of a client. Clients of
         # version 0.1 sent a heartbeat of ZMTP each second.

@@ -7,13 +7,13 @@ last. A machine may not allow it a network of its own. It says why then.
 from __future__ import annotations
 
 import os
-import resource
 import socket
 import struct
 import time
 from contextlib import suppress
 
 from tests.actors.world import DEADLINE_SECONDS
+from tests.harness.systems import forbid_core_files
 from tests.kvstore.client.busy_client import Heard
 from tests.lab import namespaces
 from tests.lab.switch import checksum
@@ -46,7 +46,7 @@ def answer(packet: bytes, code: int) -> bytes:
 
 
 def main() -> None:
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    forbid_core_files()
     try:
         if os.geteuid():
             namespaces.become_root()

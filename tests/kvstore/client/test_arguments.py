@@ -13,6 +13,7 @@ from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, Compare, Operation
 from kvstore.client import errors as client_errors
 from kvstore.default_endpoints import LOCAL_CLUSTER, VARIABLE
+from tests.harness.systems import IS_POSIX
 
 ENDPOINT = "tcp://127.0.0.1:1"
 Use = Callable[[Client], object]
@@ -84,7 +85,8 @@ def test_without_endpoints_it_goes_where_the_command_line_goes(
 ) -> None:
     [option] = [each for each in cli.params if each.name == "endpoints"]
     assert (option.envvar, option.default) == (VARIABLE, LOCAL_CLUSTER)
-    for value, expected in (("", LOCAL_CLUSTER), (f"{ENDPOINT}, ipc://x", f"{ENDPOINT},ipc://x")):
+    other = "ipc://x" if IS_POSIX else "tcp://127.0.0.1:2"
+    for value, expected in (("", LOCAL_CLUSTER), (f"{ENDPOINT}, {other}", f"{ENDPOINT},{other}")):
         monkeypatch.setenv("ASSENT_ENDPOINTS", value)
         client = face()
         assert ",".join(client._engine.core.links.configured) == expected

@@ -32,6 +32,7 @@ def sessions(cluster: FakeCluster) -> int:
     return sum(operation == protocol.OPEN_SESSION for *_, operation in cluster.nodes["n1"].writes())
 
 
+@pytest.mark.posix
 def test_a_child_has_a_connection_and_a_session_of_its_own(cluster: FakeCluster) -> None:
     """Whatever the threads of its parent were doing. The parent's connection stays whole."""
     with Client(cluster.endpoints) as client:
@@ -61,6 +62,7 @@ def test_a_child_has_a_connection_and_a_session_of_its_own(cluster: FakeCluster)
         assert client.counters["connections_lost"] == 0 and lease.remaining() > 0.0
 
 
+@pytest.mark.posix
 def test_what_the_parent_holds_stays_the_parents(cluster: FakeCluster) -> None:
     with Client(cluster.endpoints) as client:
         watch, lease = client.watch("/a"), client.lease(10)
@@ -84,6 +86,7 @@ def test_what_the_parent_holds_stays_the_parents(cluster: FakeCluster) -> None:
             assert leader is not None and leader.value == b"a"
 
 
+@pytest.mark.posix
 def test_a_lock_that_was_made_before_the_fork_is_for_each_process(cluster: FakeCluster) -> None:
     def acquired(lock: Lock) -> bool:
         with lock:
@@ -97,6 +100,7 @@ def test_a_lock_that_was_made_before_the_fork_is_for_each_process(cluster: FakeC
         assert told_by_child(lambda: acquired(lock)) == "True"
 
 
+@pytest.mark.posix
 def test_a_childs_client_is_told_of_another_cluster(cluster: FakeCluster, client_clock: ClientClock) -> None:
     """It goes on with what its parent knew."""
     with Client(cluster.endpoints, timeout_seconds=0.5) as client:
@@ -106,6 +110,7 @@ def test_a_childs_client_is_told_of_another_cluster(cluster: FakeCluster, client
         assert "ClusterMismatch" in told_by_child(lambda: client.get("/a"))
 
 
+@pytest.mark.posix
 def test_a_listener_hears_of_the_childs_connection(cluster: FakeCluster) -> None:
     states: list[State] = []
     with Client(cluster.endpoints) as client:
@@ -122,6 +127,7 @@ def test_a_listener_hears_of_the_childs_connection(cluster: FakeCluster) -> None
         assert told_by_child(listen) == repr([State.CONNECTED])
 
 
+@pytest.mark.posix
 def test_an_asyncio_client_works_in_a_child_of_its_loop(cluster: FakeCluster) -> None:
     """The child has a copy of the running loop, whose descriptors it must not touch."""
 
@@ -201,6 +207,7 @@ elif sys.argv[2] == "daemon":
 
 @pytest.mark.full
 @pytest.mark.parametrize(("child", "opened"), [("idle", 1), ("daemon", 2)])
+@pytest.mark.posix
 def test_a_child_ends_quietly(cluster: FakeCluster, child: str, opened: int) -> None:
     """It ends as an interpreter does, with all its destructors. A daemon closes what it inherited."""
     ended = subprocess.run(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import linecache
+import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -12,12 +13,12 @@ from itertools import count
 
 import pytest
 
+import kvstore.client
 from kvstore.client import AsyncClient, Client
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.kvstore.client.fake_server import FakeCluster, Plan
-from tests.project.tree import ROOT
 
-PACKAGE = str(ROOT / "kvstore" / "client")
+PACKAGE = os.path.dirname(kvstore.client.__file__)
 # Python runs no signal handler in these lines, which may stand between a block and its clean-up.
 UNINTERRUPTED = "with ", "try:", "break", "return\n"
 
@@ -28,7 +29,7 @@ class Interrupter:
     def __init__(self, *files):
         self.places = set()
         self.has_raised = True
-        self._files = files or ("",)
+        self._files = tuple(map(os.path.normpath, files)) or ("",)
 
     def __enter__(self):
         self.has_raised = False

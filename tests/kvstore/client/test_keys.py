@@ -23,6 +23,7 @@ from kvstore.key_files import new_pair, write_client_keys
 from kvstore.loadgen.generator import LoadSettings, run_load
 from kvstore.loadgen.status import node_status
 from tests.actors.proxy import Proxy
+from tests.harness.systems import IS_POSIX
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.doorkeeper import Doorkeeper
 from tests.kvstore.client.fake_server import FakeCluster
@@ -94,13 +95,14 @@ def test_the_environment_names_the_key_file(
     monkeypatch.setenv(KEYS_VARIABLE, str(key_file))
     with Client(timeout_seconds=WAIT_SECONDS) as client:
         client.put("/a", "1")
-    nowhere = f"ipc://{tmp_path}/none"
+    nowhere = f"ipc://{tmp_path}/none" if IS_POSIX else "tcp://127.0.0.1:1"
     monkeypatch.setenv(VARIABLE, nowhere)  # what is said for this machine comes before the file
     with Client(timeout_seconds=0.1) as client, pytest.raises(Unreachable) as caught:
         client.get("/a")
     assert caught.value.endpoints == (nowhere,)
 
 
+@pytest.mark.posix
 def test_a_copy_and_a_forked_child_keep_the_keys(key_file: Path) -> None:
     """The child reads no file: it may not be allowed to any more."""
     with Client(keys=key_file, timeout_seconds=WAIT_SECONDS) as client, copy.copy(client) as other:
@@ -127,6 +129,7 @@ def test_a_copy_for_another_process_has_the_name_of_the_file_and_no_secret(
 
 
 @pytest.mark.full
+@pytest.mark.posix
 def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """Whichever of the cluster's keys a node listens with."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))
@@ -206,6 +209,7 @@ class HangingUp(Proxy):
         raise OSError("not now")
 
 
+@pytest.mark.posix
 def test_a_wrong_key_is_told_at_a_socket_file_too(doorkeeper: Doorkeeper, tmp_path: Path) -> None:
     endpoint = f"ipc://{tmp_path}/node"
     with doorkeeper.context.socket(zmq.ROUTER) as node:

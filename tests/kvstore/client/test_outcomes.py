@@ -11,8 +11,11 @@ from kvstore.client import errors as client_errors
 from kvstore.gateway.refusals import CAUSES
 from kvstore.protocol import Refusal
 from raft.actor_messages import Reason
-from tests.harness.memory_cluster import MemoryCluster
+from tests.harness.systems import IS_POSIX
 from tests.kvstore.client.fake_wire import Desk
+
+if IS_POSIX:
+    from tests.harness.memory_cluster import MemoryCluster
 
 # Bases of several, and what does not end a request.
 OTHERS = {
@@ -54,6 +57,7 @@ def test_a_write_that_is_overwritten_is_never_told_as_not_applied() -> None:
     assert issubclass(errors.ConflictWithLeader, errors.OutcomeUnknown)
 
 
+@pytest.mark.posix
 def test_a_write_whose_time_is_up_is_refused_before_it_is_proposed() -> None:
     cluster = MemoryCluster(seed=1)
     leader = cluster.leader()

@@ -17,6 +17,7 @@ from kvstore.client.engine.keepalive import Held
 from kvstore.client_lease_clock import lease_now
 from kvstore.recipes.background_steps import CallBack
 from kvstore.recipes.schedules.function import Call
+from tests.harness.systems import OWN_SIGNAL
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 
@@ -41,13 +42,13 @@ CALLERS = {
 @pytest.mark.parametrize("caller", CALLERS)
 @pytest.mark.parametrize("handler", [lambda *_: sys.exit(), once, partial(once), tidy])
 def test_only_the_exit_of_a_handler_passes(caller, handler):
-    former = signal.signal(signal.SIGUSR1, handler)
+    former = signal.signal(OWN_SIGNAL, handler)
     try:
         asyncio.run(CALLERS[caller](lambda _: sys.exit()))
         with pytest.raises(SystemExit):
-            asyncio.run(CALLERS[caller](lambda _: signal.raise_signal(signal.SIGUSR1)))
+            asyncio.run(CALLERS[caller](lambda _: signal.raise_signal(OWN_SIGNAL)))
     finally:
-        signal.signal(signal.SIGUSR1, former)
+        signal.signal(OWN_SIGNAL, former)
 
 
 @pytest.mark.parametrize("caller", CALLERS)
@@ -55,7 +56,7 @@ def test_an_exit_in_a_subtask_lets_the_program_clean_up(caller):
     cleaned = []
 
     async def part():
-        signal.raise_signal(signal.SIGUSR1)
+        signal.raise_signal(OWN_SIGNAL)
 
     async def work(_):
         async with asyncio.TaskGroup() as group:
@@ -69,12 +70,12 @@ def test_an_exit_in_a_subtask_lets_the_program_clean_up(caller):
             await asyncio.wait([task])
             cleaned.append(task.cancelled())
 
-    former = signal.signal(signal.SIGUSR1, once)
+    former = signal.signal(OWN_SIGNAL, once)
     try:
         with pytest.raises(SystemExit):
             asyncio.run(main())
     finally:
-        signal.signal(signal.SIGUSR1, former)
+        signal.signal(OWN_SIGNAL, former)
     assert cleaned == [True]
 
 

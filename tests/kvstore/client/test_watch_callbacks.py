@@ -99,6 +99,7 @@ def test_cancel_and_close_end_it_in_silence(cluster, caplog):
     assert ends == [] and caplog.text == ""
 
 
+@pytest.mark.posix
 def test_a_forked_child_calls_nothing_and_leaves_the_watch_to_its_parent(client):
     seen = []
     watch = client.watch("/a", on_batch=seen.append)

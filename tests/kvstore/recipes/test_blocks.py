@@ -17,6 +17,7 @@ from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
 from kvstore.client.locks import guess
 from kvstore.recipes import Barrier, DoubleBarrier, Partitioner, Party, Queue, ReadLock, Semaphore, WriteLock
 from tests.harness.draws import draws
+from tests.harness.systems import IS_POSIX
 from tests.kvstore.recipes.faces import WAIT_SECONDS
 
 # How to make one object that all requests share, and how many it lets in.
@@ -140,7 +141,7 @@ def test_blocks_of_threads(client, kind, seed):
                 request = rng.choice(holding)
                 run(request[0].release)
                 inside[request] = None
-            elif step == "fork":
+            elif step == "fork" and IS_POSIX:
                 end_in_child([end for _, end in inside])
             assert keys_of(client.prefix("/it/")) == {*inside.values()} - {None}
         for _, end in inside:
@@ -364,6 +365,7 @@ def test_a_generator_that_is_dropped_releases(client):
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+@pytest.mark.posix
 def test_what_is_handed_out_ends_in_any_thread_and_not_in_a_child(client):
     jobs = Queue(client, "/it")
     jobs.put("mail")

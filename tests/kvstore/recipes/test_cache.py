@@ -235,6 +235,7 @@ def test_on_change_that_waits_for_its_own_cache_is_told_so(cluster, writer, capl
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.posix
 def test_it_goes_on_in_a_forked_child(cluster, writer):
     """A server may load its configuration before it forks its workers."""
     writer.put("/app/a", "1")
@@ -333,6 +334,7 @@ def test_catch_up_returns_false_if_the_cluster_does_not_answer_in_time(face, clu
 
 
 @pytest.mark.parametrize("look", [Cache.age_seconds, Cache.revision.fget])
+@pytest.mark.posix
 def test_any_look_starts_it_in_a_forked_child(cluster, writer, look):
     writer.put("/app/a", "1")
     told = []

@@ -17,8 +17,8 @@ from kvstore.errors import RequestRefused
 from kvstore.recipes import Cache, CacheFileUnusable, Changed, Registry, cache_file
 from kvstore.recipes.background_steps import OffLoop
 from kvstore.recipes.cache_file import FORMAT_VERSION, CacheFile, State
-from tests.harness.client_world import new_world
 from tests.harness.file_calls import FileCalls
+from tests.harness.systems import IS_POSIX
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.recipes.faces import WAIT_SECONDS
@@ -48,6 +48,11 @@ def set_date(monkeypatch, unix_time):
     monkeypatch.setattr(cache_file, "time", SimpleNamespace(time=lambda: unix_time, monotonic=time.monotonic))
 
 
+def is_private(file):
+    """A mode says nothing on Windows. There, the campaign `windows` looks at the access list."""
+    return file.stat().st_mode & 0o777 == 0o600 or not IS_POSIX
+
+
 def loaded(file, part=b""):
     return CacheFile(file, part, b"/app/").load()
 
@@ -59,8 +64,8 @@ def test_it_starts_from_its_file_knows_the_age_and_then_follows(face, cluster, w
         assert loaded(file).items.keys() == {b"a"}
         writer.put("/app/b", "2")
         caught_up(face, first)
-    assert file.stat().st_mode & 0o777 == 0o600 and list(file.parent.iterdir()) == [file]
-    assert file_calls.survives(file)
+    assert is_private(file) and list(file.parent.iterdir()) == [file]
+    assert file_calls.survives(file) or not IS_POSIX  # Windows syncs a folder without `os`
     writer.delete("/app/a")
     cluster.lead(None)
     set_date(monkeypatch, time.time() + 3600)
@@ -89,7 +94,7 @@ def test_changes_and_the_time_reach_the_file_while_it_follows(face, writer, file
         wait_for(lambda: loaded(file).fresh_at > now)
 
 
-def test_without_a_good_file_an_outage_is_an_error(cluster, writer, file):
+def test_without_a_good_file_an_outage_is_an_error(cluster, writer, file, client_clock):
     cluster.lead(None)
     with Client(cluster.endpoints, timeout_seconds=0.1) as client:
         with pytest.raises(RequestRefused):
@@ -120,7 +125,7 @@ def test_a_full_disk_leaves_the_former_file_and_a_cache_that_works(writer, file,
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with Cache(writer, "/app", file=file) as following:
-        monkeypatch.setattr(cache_file.os, "fsync", refuse)
+        monkeypatch.setattr("kvstore.durable_files.sync_file", refuse)
         writer.put("/app/b", "2")
         assert following.wait_for("b", timeout_seconds=WAIT_SECONDS) == b"2"
     assert loaded(file).items.keys() == {b"a"} and caplog.text.count("cache_file_not_written") == 1
@@ -174,7 +179,7 @@ def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer
         face.do(cache.close)
     assert b"b" in loaded(file).items
     former = Path(f"{file}.former-{revision}")
-    assert former.read_bytes() == good and former.stat().st_mode & 0o777 == 0o600
+    assert former.read_bytes() == good and is_private(former)
 
 
 def test_keys_that_were_merely_deleted_leave_no_former_file(face, writer, file, caplog):
@@ -240,7 +245,10 @@ def test_a_key_that_an_older_cluster_never_had_is_a_loss(writer, file, caplog):
     assert b"b" in loaded(f"{file}.former-{revision}").items and b"b" not in loaded(file).items
 
 
+@pytest.mark.posix
 def test_a_running_cache_keeps_its_last_state_when_the_store_is_replaced(file, monkeypatch, caplog):
+    from tests.harness.client_world import new_world  # which has a whole node
+
     async def on_loop(step):  # the world has no threads
         return step.function()
 

@@ -33,6 +33,7 @@ with Client() as client:
 
 
 @pytest.mark.full
+@pytest.mark.posix
 def test_others_get_what_they_held(tmp_path):
     with ProcessCluster(tmp_path) as cluster, Client(cluster.endpoints) as client:
         queue, slots = Queue(client, "/queue"), Semaphore(client, "/slots", 2, wait_seconds=WAIT_SECONDS)

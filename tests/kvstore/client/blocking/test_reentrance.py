@@ -3,7 +3,6 @@ thread."""
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
@@ -18,6 +17,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import Client
 from tests.harness.client_clock import ClientClock
+from tests.harness.systems import OWN_SIGNAL, signal_this_process
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.project.tree import ROOT
@@ -47,11 +47,11 @@ def handling(number: int, handler: Callable[[], object]) -> Iterator[None]:
 
 
 def interrupt_soon(client: Client) -> None:
-    """Sends SIGUSR1 as soon as this thread waits for the sockets."""
+    """Sends the signal as soon as this thread waits for the sockets."""
 
     def send() -> None:
         wait_for(lambda: client._driver.is_sleeping)
-        os.kill(os.getpid(), signal.SIGUSR1)
+        signal_this_process(OWN_SIGNAL)
 
     threading.Thread(target=send).start()
 
@@ -76,7 +76,7 @@ def test_calls_in_the_middle_of_the_engine_take_another_connection(
     opened = [write for write in cluster.nodes["n1"].writes() if write[3] == protocol.OPEN_SESSION]
     assert len(opened) == 2
     client.close()
-    assert cluster.nodes["n1"].machine.status()["sessions"] == 0
+    wait_for(lambda: cluster.nodes["n1"].machine.status()["sessions"] == 0)  # close() waits only briefly
 
 
 def test_the_other_connection_refuses_another_cluster_too(
@@ -112,7 +112,7 @@ def test_a_handler_deregisters_while_its_thread_follows_a_watch(client: Client) 
         assert client.delete("/me").deleted == 1
         watch.cancel()
 
-    with handling(signal.SIGUSR1, stop):
+    with handling(OWN_SIGNAL, stop):
         interrupt_soon(client)
         assert list(watch) == []
     assert client.get("/me") is None
@@ -122,7 +122,7 @@ def test_a_handler_closes_the_client_at_once(client: Client) -> None:
     """It waited for the interrupted thread to let go of the sockets."""
     watch = client.watch("/a")
     alarm = client._driver._alarm_in
-    with handling(signal.SIGUSR1, client.close):
+    with handling(OWN_SIGNAL, client.close):
         interrupt_soon(client)
         with pytest.raises(errors.ClientClosed):
             watch.next()
@@ -139,7 +139,7 @@ def test_a_handler_may_read_the_watch_that_it_interrupted(client: Client) -> Non
         client.put("/a", "2")
 
     seen: list[object] = []
-    with handling(signal.SIGUSR1, read):
+    with handling(OWN_SIGNAL, read):
         interrupt_soon(client)
         seen.append(watch.next(WAIT_SECONDS))
     assert [batch.events[0].value for batch in seen] == [b"1", b"2"]  # type: ignore[attr-defined]
@@ -161,12 +161,13 @@ def test_a_handler_may_wait_for_threads_that_use_the_client(client: Client) -> N
 
     ended: list[bool] = []
     worker = threading.Thread(target=work, daemon=True)
-    with handling(signal.SIGUSR1, stop):
+    with handling(OWN_SIGNAL, stop):
         interrupt_soon(client)
         assert list(watch) == []
     assert ended == [True]
 
 
+@pytest.mark.posix
 def test_signals_at_any_moment_of_a_busy_client(cluster: FakeCluster, client: Client) -> None:
     moments: set[bool] = set()
     answered = 0

@@ -14,6 +14,7 @@ from kvstore import protocol
 from kvstore.client import Client, State
 from kvstore.client.blocking.waiting_threads import Waiter
 from kvstore.client.ops.kv import put_call
+from kvstore.this_system import READABLE
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.nobody import nobody
@@ -83,7 +84,7 @@ def test_whoever_drives_hears_of_an_answer_that_another_thread_read(
         def sleep_deaf(seconds: float) -> list[tuple[int, int]]:
             """To all but the alarm, and without waking up by itself."""
             heard, _, _ = select.select([driver._alarm_descriptor], [], [], 3600.0 if seconds > 0.0 else 0.0)
-            return [(descriptor, select.POLLIN) for descriptor in heard]
+            return [(descriptor, READABLE) for descriptor in heard]
 
         monkeypatch.setattr(driver, "sleep", sleep_deaf)
         cluster.mute("n1")

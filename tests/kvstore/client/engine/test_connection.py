@@ -18,16 +18,15 @@ import zmq
 from tests.actors.world import DEADLINE_SECONDS
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.busy_client import Heard, await_welcome, connect
-from tests.kvstore.client.refusing_host import CODES
 
 ROOT = Path(__file__).resolve().parents[4]
 
 # libzmq's own bound is 1023 sockets, and a connection takes three.
 MANY_CONNECTIONS = """
-import resource, socket
+import socket
 from kvstore.client.engine.engine import Engine
-hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+from tests.harness.systems import allow_all_files
+allow_all_files()
 holder = socket.socket()
 holder.bind(("127.0.0.1", 0))  # and does not listen
 endpoint = "tcp://127.0.0.1:{}".format(holder.getsockname()[1])
@@ -43,7 +42,7 @@ print("all open")
 @pytest.mark.full
 def test_a_process_may_have_more_connections_than_libzmq_allows_by_itself() -> None:
     ended = subprocess.run(
-        [sys.executable, "-c", MANY_CONNECTIONS], capture_output=True, text=True, timeout=60
+        [sys.executable, "-c", MANY_CONNECTIONS], cwd=ROOT, capture_output=True, text=True, timeout=60
     )
     assert ended.stdout == "all open\n", ended.stderr
 
@@ -72,8 +71,11 @@ def test_a_busy_program_lives_when_libzmq_replaces_a_connection_whose_queue_is_f
 
 
 @pytest.mark.full
+@pytest.mark.linux
 def test_only_an_unreachable_protocol_ends_the_program() -> None:
     """As docs/operations.md says of ICMP. If libzmq no longer aborts the process, correct that page."""
+    from tests.kvstore.client.refusing_host import CODES
+
     ended = run("tests.kvstore.client.refusing_host")
     if ended.stdout.startswith("no network of its own here: "):
         return
@@ -83,6 +85,7 @@ def test_only_an_unreachable_protocol_ends_the_program() -> None:
 
 
 @pytest.mark.full
+@pytest.mark.linux
 def test_a_node_that_vanished_without_a_word_is_noticed() -> None:
     """Though nothing is sent, by a client and by a watch."""
     heard = Heard()
@@ -125,6 +128,7 @@ def watch_on_macos(monkeypatch):
     end.close()
 
 
+@pytest.mark.posix
 def test_the_guard_against_an_abort_sees_a_broken_connection_on_macos(watch_on_macos) -> None:
     found, end = watch_on_macos
     found.link = kept = os.dup(found.link)  # libzmq keeps its descriptor open only while the queue is full
@@ -135,6 +139,7 @@ def test_the_guard_against_an_abort_sees_a_broken_connection_on_macos(watch_on_m
         os.close(kept)
 
 
+@pytest.mark.posix
 def test_that_guard_leaves_a_sound_connection_alone(watch_on_macos, monkeypatch) -> None:
     found, _ = watch_on_macos
     assert not found.has_broken_link() and not found.has_broken_link(), "it must not close the descriptor"

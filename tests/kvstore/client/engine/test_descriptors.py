@@ -154,6 +154,7 @@ except Exception as error:
     ("limit", "left", "why"),
     [("processes", 1, "no thread can be started"), *(("descriptors", left, WHY) for left in (4, 5, 6))],
 )
+@pytest.mark.linux
 def test_a_first_client_without_room_for_libzmq_does_not_abort_its_process(
     limit: str, left: int, why: str
 ) -> None:

@@ -168,8 +168,12 @@ def test_a_lost_answer_is_no_conflict(cluster, client):
     def function(store):
         runs.append(1)
         cluster.nodes["n1"].plan.append(Plan.DIE_AFTER)
-        threading.Timer(0.05, cluster.revive, ["n1"]).start()
+        threading.Thread(target=revive).start()
         return increment(store)
+
+    def revive():
+        wait_for(lambda: not cluster.nodes["n1"].is_alive)
+        cluster.revive("n1")
 
     assert client.atomically(function) == 2
     assert (client.get("/n").value, len(runs)) == (b"2", 1)

@@ -11,9 +11,12 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, CompactResult
-from tests.harness.memory_cluster import MemoryCluster
+from tests.harness.systems import IS_POSIX
 from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.kvstore.state_machine.machine_log import Log
+
+if IS_POSIX:
+    from tests.harness.memory_cluster import MemoryCluster
 
 
 def compact(log: Log, revision: int) -> list[object]:
@@ -171,6 +174,7 @@ def check_the_past(cluster: MemoryCluster, oldest: int, newest: int) -> None:
                 assert revisions == list(range(oldest, newest + 1))
 
 
+@pytest.mark.posix
 def test_all_nodes_forget_the_same_and_have_the_rest_exactly_and_after_a_restart_still() -> None:
     cluster = MemoryCluster(seed=1, history_revisions=KEPT)
     overwrite(cluster, ROUNDS)
@@ -186,6 +190,7 @@ def test_all_nodes_forget_the_same_and_have_the_rest_exactly_and_after_a_restart
     check_the_past(cluster, oldest, newest)
 
 
+@pytest.mark.posix
 def test_the_next_leader_goes_on_and_a_node_that_was_away_gets_the_past_with_the_snapshot() -> None:
     cluster = MemoryCluster(seed=2, history_revisions=KEPT, snapshot_interval_entries=50, trailing_entries=5)
     overwrite(cluster, 10)
@@ -198,6 +203,7 @@ def test_the_next_leader_goes_on_and_a_node_that_was_away_gets_the_past_with_the
     assert int(str(cluster.status(first)["snapshot_index"])) > 0
 
 
+@pytest.mark.posix
 def test_only_the_leaders_settings_count_and_without_bounds_nothing_is_forgotten() -> None:
     cluster = MemoryCluster(seed=3, history_revisions=0)
     overwrite(cluster, ROUNDS)
@@ -205,6 +211,7 @@ def test_only_the_leaders_settings_count_and_without_bounds_nothing_is_forgotten
     assert {cluster.status(name)["compact_revision"] for name in cluster.names} == {0}
 
 
+@pytest.mark.posix
 def test_an_idle_node_gives_back_what_was_compacted_whoever_leads() -> None:
     """More than one call of apply() gives back; after it nobody writes, and nobody reads."""
     cluster = MemoryCluster(seed=5, history_revisions=0)
@@ -238,6 +245,7 @@ def test_giving_memory_back_changes_nothing_of_the_state_and_comes_to_an_end() -
     assert tidied.machine.digest() == log.machine.digest()
 
 
+@pytest.mark.posix
 def test_an_idle_cluster_writes_nothing_into_its_log_for_the_sake_of_its_past() -> None:
     cluster = MemoryCluster(seed=4, history_revisions=KEPT)
     overwrite(cluster, ROUNDS)

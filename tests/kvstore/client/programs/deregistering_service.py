@@ -1,12 +1,12 @@
 """a signal handler, `__del__`, a weakref's callback, a log handler"""
 
 import logging
-import os
 import signal
 import threading
 import weakref
 
 from kvstore.client import Client
+from tests.harness.systems import signal_this_process
 
 
 class Registered:
@@ -37,8 +37,8 @@ service = Registered("other")
 weakref.finalize(service, client.put, "/last", "words")
 logging.getLogger().addHandler(KeptLog())
 signal.signal(signal.SIGTERM, stop)
-threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGTERM)).start()
 with client.watch("/jobs/", prefix=True) as jobs:
+    threading.Timer(0.2, signal_this_process, [signal.SIGTERM]).start()
     assert list(jobs) == []
 assert client.prefix("/services/").count == 0
 assert client.get("/last") and client.get("/log")

@@ -13,7 +13,7 @@ def put(client: Client, key: str) -> int:
 
 if __name__ == "__main__":
     with Client() as client:
-        for kind in ("spawn", "forkserver"):
+        for kind in sorted(set(multiprocessing.get_all_start_methods()) - {"fork"}):
             with ProcessPoolExecutor(1, multiprocessing.get_context(kind)) as processes:
                 revision = processes.submit(put, client, "/spawned").result()
                 found = client.get("/spawned")

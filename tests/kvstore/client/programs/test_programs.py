@@ -22,6 +22,7 @@ PROGRAMS = {
     for path in sorted(HERE.glob("*.py"))
     if path.name != Path(__file__).name
 }
+NEED_POSIX = "forked_in_c.py", "inherited_lock.py", "preloading_server.py", "uvloop_runs.py"
 
 
 def rows() -> list[str]:
@@ -35,7 +36,9 @@ def test_each_row_has_a_program() -> None:
     assert sorted(rows()) == sorted(str(place) for place in PROGRAMS.values())
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.posix] * (name in NEED_POSIX)) for name in PROGRAMS]
+)
 def test_a_client_works_there(name: str) -> None:
     with FakeCluster(3) as cluster:
         program = subprocess.run(

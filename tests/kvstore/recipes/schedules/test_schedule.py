@@ -212,10 +212,10 @@ def test_a_thousand_idle_schedules_on_ten_workers_send_no_requests(cluster, monk
 
 def test_an_error_with_a_file_name_that_is_no_utf_8_can_be_shown(cluster, jobs):
     with Client(cluster.endpoints) as client:
-        schedule = Schedule(client, "job", "@yearly", worker=os.fsdecode(b"host\xff"))
+        schedule = Schedule(client, "job", "@yearly", worker="host\udcff")
         schedule.claim()
         jobs.run_now("job")
-        schedule.claim().finish(os.fsdecode(b"no file \xff"))
+        schedule.claim().finish("no file \udcff")
     last = jobs.get("job").last
     assert (last.worker.encode(), last.error.encode()) == (b"host?", b"no file ?")
 

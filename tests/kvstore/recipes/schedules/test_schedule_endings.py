@@ -134,6 +134,7 @@ def test_a_run_is_not_repeated_if_the_one_that_ends_it_dies():
 
 
 @pytest.mark.full
+@pytest.mark.posix
 def test_the_run_of_a_worker_of_release_0_3_is_ended(cluster, jobs, tmp_path, monkeypatch):
     monkeypatch.setattr(job_ending, "ENDING_SECONDS", 0.2)
     with subprocess.Popen(

@@ -75,7 +75,13 @@ def end_of(program, exit_seconds):
 @pytest.mark.full
 @pytest.mark.parametrize(
     "program",
-    [THREADS, TASKS, CLOSED_BY_A_HANDLER, BESIDE_A_THREAD, IN_A_CHILD_WITH_A_POOL],
+    [
+        THREADS,
+        TASKS,
+        CLOSED_BY_A_HANDLER,
+        BESIDE_A_THREAD,
+        pytest.param(IN_A_CHILD_WITH_A_POOL, marks=pytest.mark.posix),
+    ],
     ids=["threads", "tasks", "closed by a handler", "beside a thread", "in a child with a pool"],
 )
 def test_a_program_finishes_its_run_and_claims_no_other(program):
