@@ -36,7 +36,7 @@ _DEADLINE_SECONDS = 90  # of a phase; less than a load program may be silent
 _SINGLE_CHANGES = 5
 _APART_SECONDS = 0.5  # so that a single change finds the servers at rest
 _MAX_BEHIND = 2  # the stream of changes may take this many times as long as it lasts
-_ABANDONED = "attempts abandoned"  # shown, but no failure: the program held nothing yet, and tries again
+_ABANDONED = "registrations repeated"  # shown, but no failure: the program held nothing yet, and tries again
 _MAX_GROWTH = 1.25  # of what a program costs at rest, from the smallest fleet on; runs differ by that much
 
 
@@ -100,7 +100,7 @@ def harm_between(before: dict[str, int], now: dict[str, int], size: int) -> dict
     grown = {name: now[name] - before[name] for name in now}
     harm = Counter(
         {
-            "not joined": size - now["joined"],
+            "programs not joined": size - now["joined"],
             "events missed": grown["changes"] * size - grown["events"],
             "changes failed": grown["failed"],
             "leases lost": grown["lost"],

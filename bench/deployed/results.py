@@ -55,7 +55,7 @@ class Measured:
     def harm(self, side: Literal["ours", "base"]) -> str:
         """Returns the harm to a fleet in all rounds together, so that no median hides it."""
         total = sum((Counter(each.harm) for each in getattr(self, side)), Counter[str]())
-        return ", ".join(f"{name}: {count}" for name, count in total.items())
+        return ", ".join(f"{count} {name}" for name, count in total.items())
 
     @property
     def failures(self) -> list[str]:

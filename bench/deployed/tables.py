@@ -37,10 +37,12 @@ def table(name: str, part: Part) -> str:
     # Rates and times have a table each, so that a ratio always follows the two figures that it divides.
     timed = [row for row in part.rows if _FORMS[name][1] is _speed and row.figure != "rate"]
     groups = (_FORMS[name], [row for row in part.rows if row not in timed]), (_LATENCY_FORM, timed)
+
+    def named(texts: Sequence[str]) -> list[str]:
+        return [text.replace("{peer}", part.peer) for text in texts]
+
     tables = [
-        _markdown([title.format(peer=part.peer) for title in header], map(cells, rows))
-        for (header, cells), rows in groups
-        if rows
+        _markdown(named(header), map(named, map(cells, rows))) for (header, cells), rows in groups if rows
     ]
     notes = [f"Left out: {reason}." for reason in part.left_out]
     trials = [each for row in part.rows for each in (*row.ours, *row.base)]
@@ -122,15 +124,17 @@ def _learners(row: Measured) -> Sequence[str]:
 
 def _fleet(row: Measured) -> Sequence[str]:
     seconds, memory = (" / ".join(_pair(row, figure)) for figure in ("seconds", "memory_mib"))
-    harm = f"{row.harm('ours') or 'none'} / {row.harm('base') or ('none' if row.base else _NONE)}"
+    sides = ("Assent", row.harm("ours")), ("{peer}", row.harm("base"))
+    harm = "; ".join(f"{side}: {said}" for side, said in sides if said) or "nothing"
     return row.name, *_pair(row, "cpu_us", 1e6), _ratio(row), seconds, memory, harm
 
 
 def _sizes(row: Measured) -> Sequence[str]:
     units = ("seconds", 1), ("cpu_us", 1e6), ("cpu_us", 1e3 * row.ours[0].programs), ("memory_mib", 1)
-    return row.name, *(_number(row.ours, *each) for each in units), row.harm("ours") or "none"
+    return row.name, *(_number(row.ours, *each) for each in units), row.harm("ours") or "nothing"
 
 
+_WRONG: Final = "what went wrong"
 _SPEED_HEADER: Final = (
     "workload",
     "Assent, ops/s",
@@ -146,8 +150,8 @@ _LATENCY_FORM: Final = (
 )
 _FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]]]] = {
     "idle": (("three idle hosts", "Assent", "{peer}", "ratio"), _idle),
-    "fleet": (("phase", "Assent, processor s", "{peer}", "ratio", "seconds", "MiB", "harm"), _fleet),
-    "sizes": (("phase", "seconds", "processor s", "processor ms a program", "MiB", "harm"), _sizes),
+    "fleet": (("phase", "Assent, processor s", "{peer}", "ratio", "seconds", "MiB", _WRONG), _fleet),
+    "sizes": (("phase", "seconds", "processor s", "processor ms a program", "MiB", _WRONG), _sizes),
     "proxy": (_SPEED_HEADER, _speed),
     "own": (_SPEED_HEADER, _speed),
     "neighbours": (

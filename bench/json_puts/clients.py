@@ -165,15 +165,16 @@ def idle_waits(_: ProcessCluster) -> Figures:
         leader = cluster.wait_for_leader()
         sockets = [stack.enter_context(connect(cluster.client_endpoints[leader])) for _ in range(20)]
         fields = {"op": "changes", "after_revision": ask(sockets[0], "get", key="/")["revision"], "wait": 60}
-        percent, used_bytes = percent_of_core(cluster, IDLE_SECONDS / 2), cluster.resident_bytes(leader)
+        at_rest, used_bytes = percent_of_core(cluster, IDLE_SECONDS / 2), cluster.resident_bytes(leader)
         for number, socket in enumerate(sockets):
             for each in range(500):
                 socket.send_json({**fields, "key": f"/quiet/{number}/{each}"})
             ask(socket, "get", key="/")
-        percent = percent_of_core(cluster, IDLE_SECONDS / 2) - percent
+        percent = percent_of_core(cluster, IDLE_SECONDS / 2)
         for socket in sockets:
             assert not socket.poll(0), f"a wait has ended: {receive(socket)}"
         return {
-            "% of a core more": percent,
+            "% of a core": percent,
+            "% without them": at_rest,
             "MiB more": (cluster.resident_bytes(leader) - used_bytes) / 2**20,
         }

@@ -35,11 +35,11 @@ def test_harm_is_what_has_gone_wrong_since_the_phase_before():
     assert fleet.harm_between(SOUND, SOUND | {"changes": 3, "events": 30}, 10) == {}
     harmed = {"joined": 9, "changes": 3, "events": 28, "failed": 3, "lost": 4, "abandoned": 6, "term": 7}
     assert fleet.harm_between(SOUND, harmed, 10) == {
-        "not joined": 1,
+        "programs not joined": 1,
         "events missed": 2,
         "changes failed": 3,
         "leases lost": 4,
-        "attempts abandoned": 6,
+        "registrations repeated": 6,
         "elections": 5,
     }
 
@@ -47,10 +47,10 @@ def test_harm_is_what_has_gone_wrong_since_the_phase_before():
 def test_harm_in_one_round_fails_the_run_unless_it_is_etcds():
     rows = measured(FLEET_ROWS)
     rows[0].base[0].harm = {"elections": 1}
-    rows[0].ours[0].harm = {"attempts abandoned": 3}
+    rows[0].ours[0].harm = {"registrations repeated": 3}
     assert list(fleet.complaints(rows, 10)) == []
     rows[0].ours[2].harm = {"leases lost": 2}
-    assert list(fleet.complaints(rows, 10)) == [f"{rows[0].name}: attempts abandoned: 3, leases lost: 2"]
+    assert list(fleet.complaints(rows, 10)) == [f"{rows[0].name}: 3 registrations repeated, 2 leases lost"]
 
 
 def test_a_deleted_key_is_a_lost_lease_only_if_a_program_held_that_lease():
@@ -96,7 +96,9 @@ def test_the_table_names_the_harm_beside_the_ratios():
     rows = measured(FLEET_ROWS)
     rows[0].ours[1].harm = {"leases lost": 7}
     page = "<!-- figures: fleet -->\n<!-- end of figures -->"
-    assert "leases lost: 7" in publish.with_figures(page, {"fleet": Part("etcd 1", "", rows, began_at=[0])})
+    assert "Assent: 7 leases lost" in publish.with_figures(
+        page, {"fleet": Part("etcd 1", "", rows, began_at=[0])}
+    )
 
 
 @pytest.mark.full
