@@ -239,9 +239,10 @@ def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, n
 @pytest.mark.parametrize(("heard", "is_held"), [("---", False), ("--p--h", True)])
 def test_a_waiter_whose_node_only_renews_leaves_the_line(plain, heard, is_held):
     """A lagging follower forwards renewals, and answers no read. `p` is pending, `h` held, `-` silence."""
-    answers = list(heard)
+    answers, waits = list(heard), []
 
-    def ask(*_, **__):
+    def ask(*_, token, wait):
+        waits.append(wait)
         if (answer := answers.pop(0)) == "-":
             raise plain.Failed("timeout", "silence")
         return {"ok": answer == "h"}
@@ -250,7 +251,7 @@ def test_a_waiter_whose_node_only_renews_leaves_the_line(plain, heard, is_held):
     lease = SimpleNamespace(ttl=10, renew_if_due=lambda: None, time_at=lambda share: 10 * share)
     with nullcontext() if is_held else pytest.raises(plain.Failed, match="whose turn"):
         plain.wait_for_turn("/l", "/l/7", 2, lease, float("inf"))
-    assert not answers
+    assert not answers and waits[:3] == [2, 2, 0], "on a slow link, a wait may be what makes an answer late"
 
 
 def test_a_waiter_that_may_have_been_frozen_confirms_its_turn(node):
