@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, TextIO
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -197,6 +197,16 @@ def has_rewriting_shell() -> bool:
 
 def prepare_output() -> None:
     """Lets standard output and standard error take any text, and escape sequences."""
+
+
+def is_terminal(stream: TextIO) -> bool:
+    """Tells whether a person may type or read there."""
+    return stream.isatty()
+
+
+def is_null_device(stream: TextIO) -> bool:
+    """Raises OSError or ValueError if the stream is no file."""
+    return os.path.samestat(os.fstat(stream.fileno()), os.stat(os.devnull))
 
 
 def is_broken_pipe(error: OSError) -> bool:

@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, BinaryIO, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, TextIO
 
 from kvstore.windows import console, files, sockets
 
@@ -145,6 +145,14 @@ def prepare_output() -> None:
         if isinstance(stream, io.TextIOWrapper):  # a pipe has the ANSI code page, which lacks most characters
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     console.allow_escapes()
+
+
+def is_terminal(stream: TextIO) -> bool:
+    return stream.isatty() and console.is_console(stream.fileno())  # isatty() is also true for NUL
+
+
+def is_null_device(stream: TextIO) -> bool:
+    return stream.isatty() and not console.is_console(stream.fileno())
 
 
 def is_broken_pipe(error: OSError) -> bool:

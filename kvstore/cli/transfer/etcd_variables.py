@@ -11,6 +11,7 @@ from typing import Final
 import click
 
 from kvstore.move.etcd_access import Access
+from kvstore.this_system import is_terminal
 
 _TRUTHS: Final = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 _UNIT_SECONDS: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
@@ -46,6 +47,6 @@ def _seconds(variable: str) -> float:
 
 def asked_password(name: str) -> str | None:
     """Returns None if there is no terminal to ask at."""
-    if sys.stdin is None or not sys.stdin.isatty():
+    if sys.stdin is None or not is_terminal(sys.stdin):
         return None
     return str(click.prompt(f"Password of {name} in etcd", hide_input=True, err=True))
