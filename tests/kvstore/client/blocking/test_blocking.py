@@ -426,7 +426,7 @@ def test_eight_threads_share_a_client_and_a_leader_dies(cluster: FakeCluster) ->
         wait_for(lambda: len(cluster.log) > 100)
         cluster.kill("n1")
         cluster.lead("n2")
-        revisions = [revision for done in working for revision in done.result(10.0)]
+        revisions = [revision for done in working for revision in done.result(WAIT_SECONDS)]
         assert sorted(revisions) == list(range(2, 2 + 8 * rounds))
         assert client.prefix("/", count_only=True).count == 8 * rounds
 

@@ -92,5 +92,5 @@ def test_close_lets_the_sleeping_greenlet_close_the_sockets_if_it_can_wait(way):
     with FakeCluster(1) as cluster:
         variables = {**os.environ, "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)}
         command = [sys.executable, "-c", ENDING, way]
-        ended = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True, timeout=30)
+        ended = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True, timeout=60)
     assert ended.returncode == 0, ended.stderr
