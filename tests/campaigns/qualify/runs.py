@@ -25,10 +25,10 @@ OPTIONS = {
 NEEDS = {
     "ip": "lab chaos chaos-cluster service slow crowd zeromq balancer forming endurance kubernetes chart "
     "engines guest",
-    "micromamba": "s3 kubernetes move chart engines guest celery pythons",
+    "micromamba": "s3 kubernetes move chart engines guest celery pythons windows",
     "cc": "model servers",
     "spin": "model",
-    "npm": "zeromq balancer",
+    "npm": "zeromq balancer windows",
     "haproxy": "balancer",
     "openssl": "endurance",
     "patroni": "patroni",
@@ -37,6 +37,7 @@ NEEDS = {
     "mmdebstrap": "engines guest",
     "qemu-system-x86_64": "guest",
     "ssh": "guest",
+    "wine": "windows",
 }
 
 
