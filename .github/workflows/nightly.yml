@@ -66,6 +66,8 @@ jobs:
             packages: postgresql
           - command: make campaign NAME=patroni
             packages: patroni postgresql
+          - command: make campaign NAME=windows
+            packages: wine wine64
     steps:
       - uses: actions/checkout@v6
         with:
@@ -75,3 +77,23 @@ jobs:
       - if: matrix.packages
         run: sudo apt-get update && sudo apt-get install --yes ${{ matrix.packages }}
       - run: ${{ matrix.command }}
+
+  client:
+    name: The client on ${{ matrix.system }} with Python ${{ matrix.python }}
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [windows-2025, macos-15]
+        python: ["3.12", "3.14"] # 3.13 changed the clock of Windows
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      # The extra `test` has packages that these tests do not need, and that may not install here.
+      - run: python -m pip install --constraint constraints.txt --editable . pytest pytest-xdist hypothesis gevent
+      - run: python -m pytest -n 4 tests/kvstore/client
