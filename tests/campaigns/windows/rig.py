@@ -83,7 +83,7 @@ class Rig:
     def install(self, wheel: Path) -> None:
         """Makes Python anew, so that only the wheel's own requirements can have brought what it needs."""
         shutil.rmtree(self.home, ignore_errors=True)
-        fetch(self.home, f"python={self.version}")
+        fetch(self.home, f"python={self.version}", "pip")
         for name in ("lib", "bin"):  # micromamba lays pip out as on Linux, and `lib` would hide `Lib`
             shutil.rmtree(self.home / name, ignore_errors=True)
         bridge_wmi(self.home)
@@ -92,7 +92,8 @@ class Rig:
         offline = "install", "--no-index", "--no-compile", "--find-links", on_windows(self._wheels)
         with self.booted() as variables:
             python = partial(run, "wine", self.python, env=variables, cwd=self.folder)
-            python("-m", "ensurepip")
+            if not (self.home / "Lib" / "site-packages" / "pip").exists():  # only 3.12 comes without it
+                python("-m", "ensurepip")  # which fails on 3.14, because Wine lacks CopyFile2
             python(*PIP, "--isolated", *offline, on_windows(wheel))
             python("-c", "import zoneinfo; zoneinfo.ZoneInfo('Europe/Berlin')")  # needs tzdata
             python(*PIP, "--isolated", *offline, *TOOLS)
