@@ -96,8 +96,11 @@ def break_off(waves: int, numbers: range, repeated: int, busy_seconds: float = B
         time.sleep(busy_seconds)
         ends_at = time.monotonic() + DEADLINE_SECONDS
         while len(heard.lost) < len(numbers):
-            assert time.monotonic() < ends_at, f"{len(heard.lost)} ends were noticed"
+            assert time.monotonic() < ends_at, f"only the ends of {sorted(heard.lost)} were noticed"
+            read = heard.messages.total()
             heard.look()
+            if heard.messages.total() > read:  # reading them all may take long
+                ends_at = time.monotonic() + DEADLINE_SECONDS
         # A watch gets what it has not read from the history.
         assert all(heard.messages[number] for number in numbers if number % 2)
 

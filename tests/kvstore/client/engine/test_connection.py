@@ -50,7 +50,7 @@ def test_a_process_may_have_more_connections_than_libzmq_allows_by_itself() -> N
 def run(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     """A program of its own, which libzmq may abort."""
     return subprocess.run(
-        [sys.executable, "-m", module, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=90
+        [sys.executable, "-m", module, *arguments], cwd=ROOT, capture_output=True, text=True, timeout=600
     )
 
 

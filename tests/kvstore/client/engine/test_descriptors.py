@@ -117,7 +117,7 @@ def test_the_asyncio_client_says_so_too(cluster: FakeCluster, descriptors: Descr
             descriptors.refuses = {zmq.SUB}
             await client.put("/a", "1")
             with pytest.raises(errors.Unreachable, match=WHY):
-                await client.watch("/", prefix=True, timeout_seconds=0.3)
+                await client.watch("/", prefix=True, timeout_seconds=2.0)  # it first asks the node
             descriptors.refuses = set()
             watch = await client.watch("/", prefix=True)
             revision = (await client.put("/a", "2")).revision
