@@ -236,22 +236,25 @@ def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, n
     assert call.result(WAIT_SECONDS) == ("/l/7", 2)
 
 
-@pytest.mark.parametrize(("heard", "is_held"), [("---", False), ("--p--h", True)])
+@pytest.mark.parametrize(("heard", "is_held"), [("--", False), ("-p-p-ph", True)])
 def test_a_waiter_whose_node_only_renews_leaves_the_line(plain, heard, is_held):
     """A lagging follower forwards renewals, and answers no read. `p` is pending, `h` held, `-` silence."""
-    answers, waits = list(heard), []
+    answers, asked = list(heard), []
 
-    def ask(*_, token, wait):
-        waits.append(wait)
+    def ask(name, lease, until=None, *, token, wait=0):
+        asked.append((until, wait))
         if (answer := answers.pop(0)) == "-":
             raise plain.Failed("timeout", "silence")
         return {"ok": answer == "h"}
 
     plain.ask_for_turn, plain.now = ask, lambda: 0.0
     lease = SimpleNamespace(ttl=10, renew_if_due=lambda: None, time_at=lambda share: 10 * share)
-    with nullcontext() if is_held else pytest.raises(plain.Failed, match="whose turn"):
+    with nullcontext() if is_held else pytest.raises(plain.Failed, match="silence"):
         plain.wait_for_turn("/l", "/l/7", 2, lease, float("inf"))
-    assert not answers and waits[:3] == [2, 2, 0], "on a slow link, a wait may be what makes an answer late"
+    assert not answers
+    assert asked[:2] == [(7.5, 2), (None, 0)], (
+        "after an outage or on a slow link, the look needs all its time"
+    )
 
 
 def test_a_waiter_that_may_have_been_frozen_confirms_its_turn(node):
