@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
@@ -225,9 +225,10 @@ def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, n
         node.time += delays.pop(0)
         return answer
 
-    plain.ask_for_turn, delays = ask_slowly, [0, 2.6, 5.1, 0]
+    plain.ask_for_turn, delays = ask_slowly, [0, 0, 2.6, 5.1, 0]
     call = node.begin_lock()
     node.answer("lock", error("lock_pending") | PLACE, name="/l", lease=7, cluster="c")
+    node.answer("lock", error("lock_pending") | PLACE, token=2)
     for answer in error("lock_pending"), OK:
         node.answer("lock", answer | PLACE, token=2, wait=2)
         node.answer("keep_alive", OK)
@@ -236,30 +237,19 @@ def test_a_waiter_renews_between_waits_and_asks_again_after_a_late_turn(plain, n
     assert call.result(WAIT_SECONDS) == ("/l/7", 2)
 
 
-@pytest.mark.parametrize(("heard", "is_held"), [("--", False), ("-p-p-ph", True)])
-def test_a_waiter_whose_node_only_renews_leaves_the_line(plain, heard, is_held):
-    """A lagging follower forwards renewals, and answers no read. `p` is pending, `h` held, `-` silence."""
-    answers, asked = list(heard), []
-
-    def ask(name, lease, until=None, *, token, wait=0):
-        asked.append((until, wait))
-        if (answer := answers.pop(0)) == "-":
-            raise plain.Failed("timeout", "silence")
-        return {"ok": answer == "h"}
-
-    plain.ask_for_turn, plain.now = ask, lambda: 0.0
-    lease = SimpleNamespace(ttl=10, renew_if_due=lambda: None, time_at=lambda share: 10 * share)
-    with nullcontext() if is_held else pytest.raises(plain.Failed, match="silence"):
-        plain.wait_for_turn("/l", "/l/7", 2, lease, float("inf"))
-    assert not answers
-    assert asked[:2] == [(7.5, 2), (None, 0)], (
-        "after an outage or on a slow link, the look needs all its time"
-    )
+def test_a_waiter_that_joins_at_a_lagging_node_renews_nothing_and_leaves_the_line(plain, node):
+    call = node.begin_lock()
+    node.answer("lock", error("lock_pending") | PLACE)
+    node.take("lock", token=2)
+    node.time += plain.TIMEOUT_SECONDS + 1
+    node.answer("revoke_lease", OK, lease=7)
+    assert call.exception(WAIT_SECONDS).error == "timeout"
 
 
 def test_a_waiter_that_may_have_been_frozen_confirms_its_turn(node):
     call = node.begin_lock()
     node.answer("lock", error("lock_pending") | PLACE)
+    node.answer("lock", error("lock_pending") | PLACE, token=2)
     connection = node.take("lock", wait=2)
     node.time += 1.5
     node.send(connection, OK | PLACE)
