@@ -52,6 +52,8 @@ def parsed(data: bytes) -> Notes:
         if type(form) is int and form > NOTES_FORMAT:
             raise Outdated(f"the format {form} of a later release of Assent")
         layouts, spare = rest
+        if not all(isinstance(place, str) for place in spare):
+            raise TypeError("a spare place is no text")
         return Notes({tag: Layout(*each) for tag, each in layouts.items()}, frozenset(spare))
     except (TypeError, AttributeError, msgpack.UnpackException) as error:
         raise ValueError(f"these bytes are no stored values: {error!r}") from error

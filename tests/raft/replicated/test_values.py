@@ -6,9 +6,11 @@ from dataclasses import dataclass, field, make_dataclass
 from os import environ
 from random import Random
 
+import msgpack
 import pytest
 
 from raft import Outdated, Unstorable
+from raft.replicated import notes
 from raft.replicated.calls import Calls
 from raft.replicated.values import STEP_BYTES, Reader, Values, Writer
 from tests.raft.replicated.stock import LEAVES, Box, Label, Point, Stock
@@ -49,6 +51,15 @@ def test_damaged_bytes_raise_only_the_two_stated_errors():
         data[rng.randrange(min(60, len(data)))] = rng.randrange(256)
         with suppress(ValueError, Outdated):
             VALUES.decode(bytes(data))
+
+
+def test_a_spare_place_that_is_a_number_is_damage():
+    data = VALUES.encode([Box(1)], "x")
+    said = notes.at_end_of(data)
+    damaged = msgpack.packb([*msgpack.unpackb(said)[:2], [7]])
+    stream = data[: -4 - len(msgpack.packb(said))]
+    with pytest.raises(ValueError, match="no stored values"):
+        VALUES.decode(stream + msgpack.packb(damaged) + len(damaged).to_bytes(4))
 
 
 def test_shared_objects_cycles_and_long_chains_come_back():
