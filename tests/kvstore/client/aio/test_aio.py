@@ -320,6 +320,7 @@ def test_who_is_cancelled_while_closing_is_cancelled_and_the_client_closed(clust
         await client.put("/a", "1")
         for node in cluster.nodes.values():
             node.plan.extend([Plan.LOSE] * 20)
+        client._engine.core.opener.is_far = False  # on a slow machine, close() would not wait at all
         closing = asyncio.ensure_future(client.close())
         await asyncio.sleep(0)
         closing.cancel()
