@@ -77,7 +77,7 @@ campaign-balancer: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.balancer $(if $(SEED),--seed $(SEED))
 
 ## [PARTS=jobs] The wheel on Windows' CPython 3.12 and 3.14, and the package for Node.js, under Wine;
-## about 20 minutes; needs x86-64, micromamba, npm and Debian's packages wine and wine64
+## about 15 minutes; needs x86-64, micromamba, npm and Debian's packages wine and wine64
 campaign-windows: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.windows --cache $(VENV)/windows $(if $(PARTS),--parts $(PARTS))
 
