@@ -10,6 +10,7 @@ import pytest
 from kvstore.client import Client, NotHeld
 from kvstore.errors import AssentError, RequestRefused
 from kvstore.recipes import DoubleBarrier, Jobs, Queue, RoundNotBegun, Schedule
+from kvstore.this_system import acquire
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
 from tests.lab.waiters import WAITS, held_up, leases_of
@@ -87,9 +88,7 @@ def test_a_thread_behind_a_holder_of_the_same_object_outlasts_an_outage(cluster,
         lock = client.lock("/it", ttl_seconds=600, reentrant=False)
         with lock:
             waiting = in_thread(lock.acquire)
-            wait_for(
-                lambda: any(each.f_code is lock._take.__code__ for each in sys._current_frames().values())
-            )
+            wait_for(lambda: any(each.f_code is acquire.__code__ for each in sys._current_frames().values()))
             cluster.lead(None)
             client._timeout_seconds = 0.05
         outlast(cluster, other, 0.5)
