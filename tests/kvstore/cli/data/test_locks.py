@@ -25,6 +25,7 @@ from kvstore.cli.data import locks
 from kvstore.client import Client, logger
 from kvstore.client_lease_clock import LOOK_SECONDS
 from kvstore.posix import descendants, guard_process
+from kvstore.protocol_codes import WAIT
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import (
     WAIT_SECONDS,
@@ -550,10 +551,14 @@ def test_who_waits_in_vain_hears_who_holds_it(cluster: FakeCluster, client: Clie
 
 @pytest.mark.full
 def test_who_is_ended_while_it_waits_leaves_its_place(cluster: FakeCluster, client: Client) -> None:
+    """One that is ended while it still joins may leave its key to its lease, as the manual says."""
+    seen = cluster.nodes["n1"].seen
     with client.lock("/lock") as lock:
         for number in (signal.SIGINT, signal.SIGTERM):
+            seen.clear()
             with started(cluster.endpoints, "lock", "/lock", "--", "echo", "begun") as process:
-                wait_for(lambda: len(queued(client)) == 2)
+                wait_for(lambda: any(request.kind == WAIT for request in seen.copy()))
+                assert len(queued(client)) == 2
                 process.send_signal(number)
                 assert ended(process, 128 + number) == ""
             assert queued(client) == [lock.key]
