@@ -39,6 +39,7 @@ _SMALL_BYTES: Final = 16_384
 _MAX_ITEMS: Final = 12  # of an operation
 _SHORT_ITEMS: Final = 8
 
+# All threads share it, so it gets no named tuple: see the packer in `frames.py`.
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 MALFORMED_LIST: Final = error_result(
@@ -86,7 +87,7 @@ class _Refused(Exception):
 
 def encode_list(items: Iterable[Sequence[Any]]) -> bytes:
     """Encodes compares or operations. A nested transaction is (TXN, and its three encoded lists)."""
-    return b"".join(map(_pack, items))
+    return b"".join(map(_pack, map(tuple, items)))
 
 
 def transaction_body(
