@@ -1,4 +1,4 @@
-"""The plugin of the jobs: nodes on Linux, and a user who starts programs of Windows."""
+"""Fixtures of the jobs. They start nodes on Linux, and run Windows programs under Wine."""
 
 from __future__ import annotations
 
