@@ -8,6 +8,7 @@ answers with a file of its own. It never ends by itself: the lab ends it.
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import socket
 import sys
@@ -143,6 +144,7 @@ class ClientProcess:
         room.last_revision = self._orders.last_revision
         await asyncio.gather(*tasks)
         notebook.close()
+        gc.collect()  # until then, grpcio keeps the connections of closed channels, which looks like a leak
         self._answer(HEARD)
 
     def _workers(self, room: Room) -> tuple[list[Worker], list[Worker]]:

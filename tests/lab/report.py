@@ -21,6 +21,7 @@ PARTS: Final = 4  # of a life, which are compared with each other
 # in large blocks.
 DESCRIPTORS: Final = 12
 MEMORY_BYTES: Final = 16 * MIB
+SCATTER: Final = 4  # times a life's deepest fall, divided by a part's length, may be a rise by chance
 
 
 class Fault(Protocol):
@@ -146,7 +147,13 @@ def growth(measured: Sequence[Measured]) -> Iterator[str]:
 
 
 def _only_grows(values: Sequence[int], tolerance: int) -> bool:
-    """Whether the lowest value rises from each part of a life to the next. The first part warms up."""
+    """Whether the lowest value rises from each part of a life to the next. The first part warms up.
+
+    Connections come and go, so the lowest of a few values can lie well above the floor. What leaks never
+    comes back, so the deepest fall tells how much a process scatters. Longer parts are misled less by that.
+    """
     length = len(values) // PARTS
     lowest = [min(values[part * length : (part + 1) * length]) for part in range(1, PARTS)]
-    return lowest[-1] - lowest[0] > tolerance and all(one < other for one, other in pairwise(lowest))
+    by_chance = SCATTER * max(one - other for one, other in pairwise(values)) / length
+    has_risen = lowest[-1] - lowest[0] > max(tolerance, by_chance)
+    return has_risen and all(one < other for one, other in pairwise(lowest))

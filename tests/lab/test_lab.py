@@ -15,7 +15,7 @@ from tests.lab.hosts import warn_if_missing
 from tests.lab.judge import Evidence, no_silent_watch
 from tests.lab.records import Round, read_round
 from tests.lab.report import Measured, Report, growth
-from tests.lab.run import NotRecovered, Run, Settings, lab_run
+from tests.lab.run import SPARED_ROUNDS, NotRecovered, Run, Settings, lab_run
 
 SECONDS = 30.0
 MAX_LOOKS = 600  # at the histories, two a second. It only ends a test that hangs
@@ -122,3 +122,18 @@ def test_a_process_that_only_grows_is_named(grows: str) -> None:
     assert grows.replace("descriptors", "open files") in complaint and "n1" in complaint
     restarted = [each._replace(life=number // 10) for number, each in enumerate(samples)]
     assert not list(growth(restarted))
+
+
+def test_connections_that_come_and_go_are_no_leak_and_hide_none():
+    seen = [87, 100, 111, 102, 116, 88, 105, 130, 91, 107, 101, 122, 119, 104]  # of a client process
+
+    def complaints(files):
+        return list(growth([Measured("c2", 1, each, 1 << 26) for each in files]))
+
+    assert not complaints(seen)
+    # A connection has four descriptors. One is lost in each round that the process is spared.
+    life = (seen * 3)[:SPARED_ROUNDS]
+    assert not complaints(life)
+    assert complaints([each + 4 * number for number, each in enumerate(life)])
+    # A steady process may not even lose one descriptor in a round.
+    assert complaints([70 + number % 5 + number for number in range(SPARED_ROUNDS)])
