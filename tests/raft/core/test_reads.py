@@ -255,6 +255,28 @@ def test_a_request_that_was_lost_is_sent_again_after_a_heartbeat_or_two() -> Non
     assert outgoing(drain(core), ReadIndexRequest) == [request]
 
 
+def asked_three_times() -> tuple[Core, list[ReadIndexRequest]]:
+    core, requests = follower_of_b(), []
+    for read in (1, 2, 3):
+        core.read_index(read)
+        requests += outgoing(drain(core), ReadIndexRequest)
+    return core, requests
+
+
+def test_a_heartbeat_repeats_one_request_however_many_wait() -> None:
+    core, requests = asked_three_times()
+    for repeated in ([], requests[-1:], requests[-1:]):
+        core.step("b", Heartbeat(1, 0, 0))
+        assert outgoing(drain(core), ReadIndexRequest) == repeated
+
+
+def test_an_index_serves_the_reads_of_older_requests_and_of_no_newer_one() -> None:
+    core, requests = asked_three_times()
+    for answered, read_index, reads in ((1, 5, [(1, 5), (2, 5)]), (0, 4, []), (2, 6, [(3, 6)])):
+        core.step("b", ReadIndexResponse(1, requests[answered].context, read_index))
+        assert drain(core).reads == reads
+
+
 def test_a_request_that_came_twice_is_answered_by_one_round() -> None:
     core = settled_leader("abcde")
     for _ in range(3):
@@ -299,9 +321,10 @@ def test_the_index_commits_what_the_follower_has_acknowledged(read_index: int, c
 def test_reads_of_a_follower_are_bounded_and_the_bound_is_released() -> None:
     core = make_core(config=RaftConfig(max_waiting_reads=2))
     core.step("b", Heartbeat(1, 0, 0))
+    requests = []
     for context in (1, 2):
         core.read_index(context)
-        requests = outgoing(drain(core), ReadIndexRequest)
+        requests += outgoing(drain(core), ReadIndexRequest)
     with pytest.raises(Overloaded):
         core.read_index(3)
     core.step("b", ReadIndexResponse(1, requests[0].context, 5))
