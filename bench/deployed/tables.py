@@ -62,7 +62,7 @@ def headline(parts: dict[str, Part]) -> str:
     rates = _markdown(header, ((name, proxy[name], own[name]) for name in _HEADLINE_ROWS))
     ratios = {row.name: row.ratio for name in ("proxy", "idle") for row in parts[name].rows}
     return (
-        f"{rates}\n\nAt worst, a watched update through the etcd proxy has {ratios[_WATCHED_ROW]:.2f} times "
+        f"{rates}\n\nA watched update through the etcd proxy has {ratios[_WATCHED_ROW]:.2f} times "
         f"etcd's latency, and an idle cluster takes {ratios[_IDLE_ROW]:.2f} times its memory."
     )
 
