@@ -309,12 +309,12 @@ def test_a_watch_that_is_asked_for_in_an_outage_begins_after_it():
         watching = proxy.converse("Watch/Watch")
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"a")))
         assert (await watching.next()).created
-        proxy.cluster.nodes["n1"].is_mute = True
+        proxy.cluster.mute("n1")
         proxy.proxy.logins._known_at = 0.0
         watching.ask(WatchRequest(create_request=WatchCreateRequest(key=b"b")))
         for _ in range(2):  # longer than any call waits
             assert (await proxy.refused("KV/Put", PutRequest(key=b"a")))[0] == UNAVAILABLE
-        proxy.cluster.nodes["n1"].is_mute = False
+        proxy.cluster.unmute("n1")
         begun = await watching.next()
         assert begun.created and not begun.canceled
         watching.running.cancel()
