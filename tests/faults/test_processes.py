@@ -28,7 +28,7 @@ pytestmark = pytest.mark.full
 
 SMALL = ("--snapshot-interval-entries", "60", "--trailing-entries", "5")
 PUTS = 100
-VALUE_BYTES = 25_000  # so that the first segment is released once a snapshot is there
+VALUE_BYTES = 25_000  # so that the first two segments are released once a snapshot is there
 START_SECONDS = 60.0  # for several processes at once, on a machine that has other things to do
 
 
@@ -39,9 +39,12 @@ def put_all(cluster: ProcessCluster) -> None:
 
 
 def wait_for_snapshot(log: Path) -> None:
-    """One is there, and the first segment was released."""
+    """One is there, and the first two segments were released.
+
+    They go one after the other. With the second, a node could still start from the snapshot before it.
+    """
     wait_for(
-        lambda: any(log.glob("snapshot-*-*")) and not (log / "0000000001.wal").exists(),
+        lambda: any(log.glob("snapshot-*-*")) and not any(log.glob("000000000[12].wal")),
         lambda: sorted(path.name for path in log.iterdir()),
     )
 
