@@ -256,6 +256,8 @@ def test_a_stopped_peer_stalls_nobody(sockets: SocketWorld) -> None:
     body = bytes(256 * 1024)
     for number in range(1, 301):
         first.send("n2", Note(number, body))
+        # Unless it is asked, libzmq learns of room once a millisecond, and 32 frames can take less time.
+        assert first.system.reaches("n3")
         first.send("n3", Note(number))
         pump([live.system], lambda number=number: live.recorder.numbers()[-1] == number)  # type: ignore[misc]
     assert [number for number in live.recorder.numbers() if number] == list(range(1, 301))
