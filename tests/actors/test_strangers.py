@@ -159,6 +159,8 @@ def test_random_bytes_end_nothing(siege: Siege) -> None:
         lambda: [good_header, changed(FRAME, noise.randrange(len(FRAME)), noise.randrange(256))],
         lambda: [good_header[: noise.randrange(len(good_header))], noise.randbytes(20)],
     ]
+    # The node admits a connection only in a turn, and gets none while a send waits for room.
+    siege.fire([b""], "peer_wrong_parts")
     for _ in range(40):
         for _ in range(50):
             siege.stranger.send_parts(noise.choice(makers)())
