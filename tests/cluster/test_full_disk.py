@@ -18,6 +18,7 @@ from kvstore.cli import exit_codes
 from kvstore.client import Client
 from kvstore.errors import MaybeApplied, NotApplied, SpaceExceeded
 from kvstore.testing.ports import free_ports
+from raft.disk.snapshot_files import DRAFT_NAME
 from tests.cluster.small_disk_node import SEGMENT_BYTES, SUFFIX, used_bytes
 from tests.harness.process_cluster import ROOT, ProcessCluster
 
@@ -114,6 +115,12 @@ def test_deletes_alone_make_room_and_puts_go_on(tmp_path: Path, monkeypatch: pyt
         follower = next(name for name in cluster.names if name != leader)
         set_quota(cluster, follower, 32 << 20)
         done = fill(client, "/fill/")
+        # With room for another segment, a smaller state alone would end the alarm, before any snapshot.
+        cluster.pause(follower)
+        files = (cluster.data_directory(follower) / "wal").iterdir()
+        kept_bytes = sum(path.stat().st_size for path in files if path.name != DRAFT_NAME)
+        set_quota(cluster, follower, min(32 << 20, kept_bytes + (3 << 20)))
+        cluster.resume(follower)
         for key in done[5:]:
             client.delete(key)
         cluster.wait_for("room", lambda: not _refuses(client), 60.0)
