@@ -94,7 +94,7 @@ _functions: dict[str, Callable[..., Any]] = {}  # of the replica in this process
 
 def _start_assent(ports: list[int], own: int, path: Path, *, forks: bool = False) -> None:
     members = {f"n{port}": f"tcp://127.0.0.1:{port}" for port in ports}
-    settings = ReplicaSettings(forks=True) if forks else None  # release 0.6 has no such setting
+    settings = ReplicaSettings(forks=forks)
     table = replicate(
         Table(), f"n{own}", members=members, storage=path, timeout_seconds=WAIT_SECONDS, settings=settings
     )

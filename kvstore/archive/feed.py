@@ -69,7 +69,7 @@ class Feed:
         def steps() -> Steps[None]:
             for endpoint in endpoints:
                 yield Begin(endpoint, snapshot_call(Follow(self._nonce, 1, 0, *saved)), TELL_SECONDS)
-                if self._key:  # a node of 0.4 answers with an error, which nobody reads
+                if self._key:
                     yield Begin(endpoint, snapshot_call(self._key), TELL_SECONDS)
 
         self._client.lowlevel.run(steps())

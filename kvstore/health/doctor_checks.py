@@ -168,7 +168,7 @@ def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
     if len(nodes) > 1 or len(known) > 1:
         remedy = "Finish the upgrade. What is new works once all nodes have it."
         yield CheckResult(WARNING, "versions", found, remedy)
-    elif in_force < min(known) >= 4 and cluster.newest.leader:
+    elif in_force < min(known) and cluster.newest.leader:
         found = f"the nodes that answer have {next(iter(nodes))}, but the cluster version is still {in_force}"
         remedy = "The leader raises it once it has heard from each member. Start or remove the missing ones."
         yield CheckResult(WARNING, "versions", found, remedy)

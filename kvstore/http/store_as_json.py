@@ -36,7 +36,7 @@ from kvstore.client import (
     Unreachable,
 )
 from kvstore.client.history.past import read_past
-from kvstore.client.history_results import Stamp, author_for_people
+from kvstore.client.history_results import Stamp
 from kvstore.client.locks.contenders import lock_of
 from kvstore.client.ops.kv import key_prefix, key_range, one_key
 from kvstore.client.ops.tree import children_call, tree_path
@@ -165,7 +165,7 @@ def told(stamp: Stamp | None) -> Found:
     if stamp is None:
         return {"changed": None, "author": None, "message": None}
     changed = Moment(stamp.time.timestamp(), True)
-    return {"changed": changed, "author": author_for_people(stamp), "message": stamp.message}
+    return {"changed": changed, "author": stamp.author, "message": stamp.message}
 
 
 async def _rights_of(

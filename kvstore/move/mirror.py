@@ -21,6 +21,7 @@ from itertools import groupby, islice, pairwise, repeat
 from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from kvstore.client.ops.packing import batches_of
 from kvstore.errors import AssentError
 from kvstore.move.comparison import Comparison, Row, Wanted
 from kvstore.plural import counted
@@ -174,7 +175,7 @@ class Mirror:
             self.done.deleted += self._delete(self.found.extra_keys())
         self._delete(self.found.misplaced_keys())
         has_written = False
-        for batch in batches(self.found.wanted(), attrgetter("size_bytes")):
+        for batch in requests_of(self.found.wanted(), attrgetter("size_bytes")):
             self._write(batch)
             has_written = True
         return has_written
@@ -239,7 +240,7 @@ class Mirror:
 
     def _delete(self, keys: Iterable[bytes]) -> int:
         count = 0
-        for batch in batches(keys, len):
+        for batch in requests_of(keys, len):
             self._target.delete(batch)
             self._target_revision += 1
             count += len(batch)
@@ -253,7 +254,7 @@ class Mirror:
         for _, together in groupby(batch, attrgetter("turn")):
             puts = [Put(key, values[key], leases[key]) for key, *_ in together if key in values]
             # Split again, since values may have grown since the comparison.
-            revisions += batches(puts, lambda put: len(put.key) + len(put.value or b""))
+            revisions += requests_of(puts, lambda put: len(put.key) + len(put.value or b""))
         self._target.write(revisions)
         self.found.note_written(leases.items())
         self.done.put += len(values)
@@ -301,7 +302,7 @@ class Mirror:
         No values are sent, but the batches are still limited by size, because a store limits the values that
         one request retains.
         """
-        for batch in batches(keys, itemgetter(1)):
+        for batch in requests_of(keys, itemgetter(1)):
             self._target.write([[Put(key, None, lease) for key, _, lease in batch]])
             self._target_revision += 1
 
@@ -350,19 +351,11 @@ class KeyLost(Exception):
     """A put without a value found no key, or no lease: one of them has ended since the comparison."""
 
 
-def batches(items: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[list[Item]]:
+def requests_of(items: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[list[Item]]:
     """Splits items into lists that fit into one request. A very large item is alone in its list."""
-    batch: list[Item] = []
-    size_bytes = 0
-    for item in items:
-        bytes_here = size_of(item) + _OPERATION_BYTES
-        if batch and (len(batch) == BATCH_KEYS or size_bytes + bytes_here > BATCH_BYTES):
-            yield batch
-            batch, size_bytes = [], 0
-        batch.append(item)
-        size_bytes += bytes_here
-    if batch:
-        yield batch
+    return batches_of(
+        items, lambda item: size_of(item) + _OPERATION_BYTES, most_writes=BATCH_KEYS, most_bytes=BATCH_BYTES
+    )
 
 
 def chunks(items: Iterable[Item]) -> Iterator[list[Item]]:

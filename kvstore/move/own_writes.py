@@ -18,7 +18,7 @@ from kvstore.errors import PermissionDenied, UserExists, UserNotFound
 from kvstore.move import stages
 from kvstore.move.errors import NotOurs
 from kvstore.move.etcd_users import IMPORT_MARK
-from kvstore.move.mirror import Mirror, batches, is_parking, shown
+from kvstore.move.mirror import Mirror, is_parking, requests_of, shown
 from kvstore.plural import counted
 from kvstore.protocol.users import ROLE
 from kvstore.state_machine.leases import MIN_TTL_SECONDS
@@ -188,7 +188,7 @@ class OwnWrites:
     def delete_released(self) -> list[bytes]:
         """Follows check() and begin(). A lock that has ended in etcd must not block anybody here."""
         keys = [] if self._stays_finished else list(self._released())
-        for batch in batches(keys, len):
+        for batch in requests_of(keys, len):
             self._ours.delete(batch)
         self._found.leave_out(keys)
         return keys

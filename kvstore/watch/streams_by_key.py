@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Final, Generic, TypeVar
 
 from kvstore import protocol
-from kvstore.protocol.key_paths import SEPARATOR, tree_range
+from kvstore.protocol.key_paths import SEPARATOR
 from kvstore.store.versions import ALL_FROM_KEY
 from kvstore.watch.streams import Stream
 
@@ -104,10 +104,8 @@ class Subscriptions:
         self._by_prefix: PrefixTable[Stream] = PrefixTable()
         # Of trees. Some keys begin with the root of a tree and are not in the tree, so the stream is asked.
         self._by_root: PrefixTable[Stream] = PrefixTable()
-        # The same for ranges that have a tree and its neighbours. Clients of version 0.1.0 watch these.
-        self._by_range: PrefixTable[Stream] = PrefixTable()
         self._scanned: dict[bytes, Stream] = {}  # by topic
-        self._must_ask = False  # one of the last three tables has a stream
+        self._must_ask = False  # one of the last two tables has a stream
 
     def __bool__(self) -> bool:
         return bool(self._all)
@@ -121,14 +119,12 @@ class Subscriptions:
             self._exact[stream.key] = stream
         elif prefix is not None:
             self._by_prefix.add(prefix, stream)
-        elif (stream.key, stream.range_end) == tree_range(stream.key):
-            self._by_range.add(stream.key, stream)
         elif len(self._scanned) < self._max_scanned:
             self._scanned[stream.topic] = stream
         else:
             return False
         self._all[stream.topic] = stream
-        self._must_ask = bool(self._by_root or self._by_range or self._scanned)
+        self._must_ask = bool(self._by_root or self._scanned)
         return True
 
     def remove(self, stream: Stream) -> None:
@@ -139,16 +135,14 @@ class Subscriptions:
             del self._exact[stream.key]
         elif prefix is not None:
             self._by_prefix.discard(prefix)
-        elif (stream.key, stream.range_end) == tree_range(stream.key):
-            self._by_range.discard(stream.key)
         else:
             del self._scanned[stream.topic]
         del self._all[stream.topic]
-        self._must_ask = bool(self._by_root or self._by_range or self._scanned)
+        self._must_ask = bool(self._by_root or self._scanned)
 
     def breadth(self) -> int:
         """Returns the most streams that one key can concern or has to ask."""
-        tables = self._by_prefix, self._by_root, self._by_range
+        tables = self._by_prefix, self._by_root
         return bool(self._exact) + len(self._scanned) + sum(table.breadth() for table in tables)
 
     def of(self, key: bytes) -> list[Stream]:
@@ -158,7 +152,7 @@ class Subscriptions:
         if exact is not None:
             found.append(exact)
         if self._must_ask:
-            asked = chain(self._by_root.of(key), self._by_range.of(key), self._scanned.values())
+            asked = chain(self._by_root.of(key), self._scanned.values())
             found.extend(stream for stream in asked if stream.concerns(key))
         return found
 
@@ -178,7 +172,7 @@ class Subscriptions:
                 yield low, high, high - low - len(found), [stream]
         elif len(keys) < len(self._all):
             # The same result in the same order: by the first key, and for one key as of() returns them.
-            tables = self._by_prefix, self._exact.values(), self._by_root, self._by_range
+            tables = self._by_prefix, self._exact.values(), self._by_root
             streams = chain(*tables, self._scanned.values())
             bounds = [(*_bounds_of(stream, keys), [stream]) for stream in streams]
             yield from sorted((each for each in bounds if each[_START] < each[_END]), key=itemgetter(_START))
@@ -221,4 +215,4 @@ def prefix_of(key: bytes, range_end: bytes) -> bytes | None:
 
 def is_scanned(key: bytes, range_end: bytes) -> bool:
     """Tells whether a stream of this range has to be asked about every changed key."""
-    return bool(range_end) and prefix_of(key, range_end) is None and (key, range_end) != tree_range(key)
+    return bool(range_end) and prefix_of(key, range_end) is None

@@ -1,6 +1,6 @@
 """What a node says of itself with each frame, beside its name and its storage id. Data only.
 
-Nodes before release 0.6 send no label.
+A replica whose storage has no id sends no label.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ class Label(NamedTuple):
     is_displaced: bool = False  # it has founded a cluster in error, and asks for its place in the receiver's
     receiver_id: int = 0  # the storage id under which its configuration has the receiver; 0: none
     endpoint: str = ""  # where a founder without data wants to hear of a cluster that exists
+    is_recent: bool = False  # the sender runs release 2.0 or later
 
     def encode(self) -> str:
-        flags = "b" * self.is_bound + "n" * self.is_by_name + "d" * self.is_displaced
+        flags = "b" * self.is_bound + "n" * self.is_by_name + "d" * self.is_displaced + "r" * self.is_recent
         text = f"{'-' if self.founding is None else self.founding},{flags},{self.receiver_id:x}"
         return f"{text},{self.endpoint}" if _ENDPOINT.fullmatch(self.endpoint) else text
 
@@ -41,4 +42,4 @@ def decode_label(text: str) -> Label | None:
     founding = None if mark == "-" else mark
     is_bound = "b" in flags and founding is not None
     endpoint = endpoint if _ENDPOINT.fullmatch(endpoint) else ""
-    return Label(founding, is_bound, "n" in flags, "d" in flags, int(receiver_id, 16), endpoint)
+    return Label(founding, is_bound, "n" in flags, "d" in flags, int(receiver_id, 16), endpoint, "r" in flags)

@@ -98,8 +98,8 @@ class Meetings:
         own, ids = core.founding.label(), core.configuration.storage_ids
         if core.storages.records and (own, ids) != self._told:
             self._told = own, ids
-            own = own._replace(endpoint=self.home.endpoint_in(own.endpoint))
-            # Only labels tell such a cluster from the old one, and release 0.5 sends none.
+            own = own._replace(endpoint=self.home.endpoint_in(own.endpoint), is_recent=True)
+            # Only labels tell such a cluster from the old one.
             needs_label = core.configuration.founding.startswith(RECOVERED)
             self._host.label_frames(
                 lambda node: own._replace(receiver_id=ids.get(node, 0)).encode(),

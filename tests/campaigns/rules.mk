@@ -85,13 +85,6 @@ campaign-windows: $(VENV)/.test
 campaign-memory: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.memory --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
-## Rolling upgrades of nodes and of the library's replicas, from the releases between the oldest and
-## the newest that can be upgraded directly; some minutes
-campaign-upgrades: $(VENV)/.test
-	ASSENT_UPGRADES=between $(BIN)/python -m pytest -n $(WORKERS) -k "not 0.5.0" \
-	  tests/cluster/test_rolling_upgrade.py tests/cluster/test_library_upgrade.py \
-	  tests/golden/test_released_replicas.py::test_each_replica_is_upgraded_and_rolled_back_in_turn
-
 ## [SEEDS=100] [FIRST=1] A drawn class of the library goes through edits, stops, crashes and rollbacks
 campaign-releases: $(VENV)/.test
 	ASSENT_FIRST_SEED=$(FIRST) ASSENT_RELEASE_SEEDS=$(SEEDS) $(BIN)/python -m pytest -q \

@@ -1,4 +1,4 @@
-"""A program with a replica of a set of words, which runs with the library of any release from 0.5 on.
+"""A program with a replica of a set of words, which runs with the library of this release or the last.
 
     PYTHONPATH=DIRECTORY python -P replica_program.py NAME DATA MEMBERS
 

@@ -107,7 +107,7 @@ def documented(text: str, endpoints: Mapping[str, str]) -> str:
     text = re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d [+-]\d{4}", "2026-05-06 14:05:07 +0200", text)
     # The pages show a terminal, and this text went through a pipe.
     text = re.sub(
-        r"calls itself ('assent \w+)( by [^']+)?' on \S+", r"\1 by alice' (unverified) on laptop", text
+        r"('assent \w+)( by [^']+)?' \(unverified\) on \S+", r"\1 by alice' (unverified) on laptop", text
     )
     for name, endpoint in endpoints.items():
         text = text.replace(endpoint, DOCUMENTED_CLIENTS[name])

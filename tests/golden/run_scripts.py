@@ -1,4 +1,4 @@
-"""Runs users' scripts: `python -m tests.golden.run_scripts [--release 0.6] [--slow] [SCRIPT…]`.
+"""Runs users' scripts: `python -m tests.golden.run_scripts [--slow] [SCRIPT…]`.
 
 A script runs twice in one directory, and RUN is 1 or 2. It finds `assent`, `python3` and `etcdctl` in its
 PATH, and a node in ASSENT_ENDPOINTS. If it names them, it gets an etcd in ETCD, the ports for `assent up`
@@ -22,7 +22,6 @@ from pathlib import Path
 
 from kvstore.testing.ports import free_ports
 from tests.actors.proxy import Proxy
-from tests.golden.releases import unpack_program
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.up_ports import free_port_for
 from tests.project.tree import ROOT
@@ -32,23 +31,16 @@ RUN_SECONDS = 240
 SLOW_LINK = {"bytes_per_second": 250_000, "delay_seconds": 0.01}
 
 
-def must_pass(script: Path, release: str) -> bool:
-    """The first line names releases. All that came after the last of them count, too."""
-    words = script.read_text().partition("\n")[0].removeprefix("# Passes on:").split()
-    *named, asked = (tuple(map(int, word.split("."))) for word in (*words, release))
-    return asked in named or asked > max(named)
-
-
 class Machine(ExitStack):
     """A user's directory and environment, with the servers that a script needs."""
 
-    def __init__(self, home: Path, program: Path, *, is_slow: bool = False, is_patient: bool = False):
+    def __init__(self, home: Path, *, is_slow: bool = False, is_patient: bool = False):
         """With `is_patient`, each command gets a timeout that even a busy machine meets."""
         super().__init__()
         self.home, self.is_slow = home, is_slow
         self.environment = {k: v for k, v in os.environ.items() if not k.startswith(("ASSENT_", "ETCD"))}
         path = os.pathsep.join([str(home / "bin"), os.environ["PATH"], str(Path(sys.executable).parent)])
-        self.environment |= {"PYTHONPATH": str(program), "XDG_STATE_HOME": str(home), "PATH": path}
+        self.environment |= {"PYTHONPATH": str(ROOT), "XDG_STATE_HOME": str(home), "PATH": path}
         (home / "bin").mkdir()
         for name, words in (("python3", ""), ("assent", "-m kvstore.cli" + " --timeout 60" * is_patient)):
             wrapper = home / "bin" / name
@@ -140,16 +132,13 @@ def end_group(process: subprocess.Popen) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    recorded = sorted(path.stem[len("program-") : -2] for path in Path(__file__).parent.glob("program-*.zip"))
-    parser.add_argument("--release", choices=recorded, help="default: this version")
     parser.add_argument("--slow", action="store_true", help="2 Mbit/s, and a round trip of 20 ms")
-    parser.add_argument("scripts", nargs="*", type=Path, help="default: all that must pass on the release")
+    parser.add_argument("scripts", nargs="*", type=Path, help="default: all")
     given = parser.parse_args()
-    release, failures = given.release, 0
+    failures = 0
     with tempfile.TemporaryDirectory() as folder:
-        program = unpack_program(Path(folder), f"{release}.0") if release else ROOT
-        for script in given.scripts or [each for each in SCRIPTS if not release or must_pass(each, release)]:
-            with Machine(Path(tempfile.mkdtemp(dir=folder)), program, is_slow=given.slow) as machine:
+        for script in given.scripts or SCRIPTS:
+            with Machine(Path(tempfile.mkdtemp(dir=folder)), is_slow=given.slow) as machine:
                 failure = machine.failure_of(script.resolve())
             print(f"{failure}\nFAILED {script.name}" if failure else f"passed {script.name}", flush=True)
             failures += bool(failure)

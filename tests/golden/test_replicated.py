@@ -15,7 +15,6 @@ from raft.replicated import replicate
 from raft.replicated.machine import ObjectMachine
 from tests.golden.catalog import HERE
 from tests.golden.released_library import BOOKINGS, NAMES, WAIT_SECONDS, Ledger
-from tests.golden.releases import LAST
 from tests.raft.replicated.stock import LEAVES, Box, Label, Point, Stock
 
 VALUE = [
@@ -47,7 +46,7 @@ def test_a_key_file_keeps_its_meaning():
     assert SharedKey(HERE / "replica-1.key").pair.public.hex().startswith("8520f0098930a754")
 
 
-@pytest.mark.parametrize("version", sorted({"0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0", "1.1.0", LAST}))
+@pytest.mark.parametrize("version", sorted({"0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0", "1.1.0", "1.2.0"}))
 def test_replicas_go_on_with_the_directories_of_each_release(version, tmp_path):
     """The network is in memory, because the ports that the log names may be taken."""
     unpack_archive(HERE / f"library-{version}.zip", tmp_path)

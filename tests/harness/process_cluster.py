@@ -44,6 +44,8 @@ class ProcessCluster:
     count for the quorum and never start.
     """
 
+    working_directory: Path | None = None  # of the nodes; by default, their program's
+
     def __init__(
         self, directory: Path, size: int = 3, *, absent: int = 0, arguments: Sequence[str] = ()
     ) -> None:
@@ -107,7 +109,7 @@ class ProcessCluster:
         environment["PYTHONPATH"] = str(program)
         with self.log(name).open("ab") as log:
             self._processes[name] = subprocess.Popen(
-                [*command, *self.arguments], cwd=program, env=environment,
+                [*command, *self.arguments], cwd=self.working_directory or program, env=environment,
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             )  # fmt: skip
 

@@ -101,15 +101,9 @@ def path_cells(paths: Iterable[PathLoad]) -> list[list[bytes | str]]:
 
 
 def _rate_cells(load: ClientLoad | UserLoad) -> list[str]:
-    sizes = (size_text(round(each)) for each in (load.received_bytes, load.sent_bytes))
+    sizes = (output.size_text(round(each)) for each in (load.received_bytes, load.sent_bytes))
     return [_rate(load.reads), _rate(load.writes), *sizes, _rate(load.refused), str(load.watches)]
 
 
 def _rate(per_second: float) -> str:
     return f"{per_second:.{int(0 < per_second < 10)}f}"
-
-
-def size_text(size_bytes: int) -> str:
-    power = min(4, max(0, size_bytes.bit_length() - 1) // 10)
-    size = size_bytes / (1 << 10 * power)
-    return f"{size:.{int(power > 0 and size < 10)}f} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"

@@ -111,7 +111,7 @@ def _write(rows: list[dict[str, Any]], rate: float | None, *, ending: str) -> No
                 "-" if rate is None else f"{rate:.0f}",
                 str(newest - row["applied"]),
                 str(row["watchers"]),
-                *(clients.size_text(row[name]) for name in _SIZES),
+                *(output.size_text(row[name]) for name in _SIZES),
             ]
         table.append(cells)
     output.write_table(_HEADER, table, ending=ending.encode())

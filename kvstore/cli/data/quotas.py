@@ -5,7 +5,7 @@ Knows the blocking client and how results are written. A size is that of keys an
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,14 +13,13 @@ from kvstore.cli import Group, output
 from kvstore.cli.data import pathless
 from kvstore.cli.data.kv import key_bytes, path_bytes
 from kvstore.cli.options import Invocation
+from kvstore.cli.output import size_text
 from kvstore.cli.params import POSITIVE, Size
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 from kvstore.protocol_codes import MAX_USAGE_CHILDREN
 
 if TYPE_CHECKING:
     from kvstore.client import Quota
-
-_UNITS: Final = ("KiB", "MiB", "GiB", "TiB")
 
 
 @click.command("du")
@@ -131,8 +130,3 @@ def _show(invocation: Invocation, quotas: list[Quota]) -> None:
     else:
         for row in rows:
             output.write_line(*row)
-
-
-def size_text(size_bytes: int) -> str:
-    power = min(len(_UNITS), (size_bytes.bit_length() - 1) // 10)
-    return f"{size_bytes / 1024**power:.1f} {_UNITS[power - 1]}" if power > 0 else f"{size_bytes} bytes"

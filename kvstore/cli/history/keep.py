@@ -13,14 +13,13 @@ import click
 from kvstore.cli import Group, escapes, exit_codes, output
 from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.data.kv import key_bytes, path_bytes
-from kvstore.cli.data.quotas import size_text
 from kvstore.cli.history.purge import purge
 from kvstore.cli.options import Invocation
+from kvstore.cli.output import size_text
 from kvstore.cli.params import Period, Size
 from kvstore.cli.times import format_time
 from kvstore.client.history_results import time_of
 from kvstore.durations import format_duration
-from kvstore.errors import UpgradeNeeded
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 from kvstore.this_system import text_of
 
@@ -161,12 +160,7 @@ def _change(
         if not (yes or agrees("Discard them for good?" if not bounds.seconds else "Lower the bounds?")):
             ctx.exit(exit_codes.GENERAL)
         return change()
-    try:
-        was_kept = change(after_seconds=DELAY_SECONDS)
-    except UpgradeNeeded as error:  # scripts of 0.3 go on working
-        was_kept = change()
-        output.say(f"assent: this has taken effect at once, because a delay is not possible: {error}")
-        return was_kept
+    was_kept = change(after_seconds=DELAY_SECONDS)
     former = [
         "assent",
         "history",

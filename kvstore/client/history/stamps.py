@@ -13,7 +13,7 @@ from typing import Any, Final
 from kvstore import errors
 from kvstore.client.history_results import Stamp, decode_stamp, fields
 from kvstore.client.ops.call import Call, only, read_call
-from kvstore.client.results import Event, WatchBatch
+from kvstore.client.results import WatchBatch
 from kvstore.client.steps import Sleep, Steps
 from kvstore.protocol import MalformedFrame, history
 from kvstore.protocol_codes import MAX_STAMPS
@@ -58,12 +58,6 @@ def _decode(count: int, result: list[Any]) -> list[Stamp | None]:
     return [None if item is None else decode_stamp(item) for item in items]
 
 
-class StampedEvent(Event):
-    """Its stamp is no field, so that programs go on unpacking and comparing it as any other event."""
-
-    stamp: Stamp | None = None
-
-
 class Stamper:
     """The stamps of the batches that wait in the queue of one watch. Owned by its consumer."""
 
@@ -90,11 +84,7 @@ class Stamper:
         self._known = {revision: stamp for (_, revision), stamp in zip(versions, stamps, strict=True)}
 
     def stamped(self, batch: WatchBatch) -> WatchBatch:
-        events: list[Event] = []
-        for event in batch.events:
-            copy = StampedEvent(*event)
-            copy.stamp = self._known[batch.revision]
-            events.append(copy)
+        events = [event._replace(stamp=self._known[batch.revision]) for event in batch.events]
         return WatchBatch(batch.revision, events)
 
 

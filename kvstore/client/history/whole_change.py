@@ -211,11 +211,11 @@ def _unmarked_steps(revision: int, known: Revision) -> Steps[str]:
     if not is_suspect and stamp is not None:
         with suppress(Compacted, PermissionDenied):
             earlier = (yield from revision_page_steps(revision - 1, _AFTER_MOST_KEYS)).stamp
-            if earlier is not None and earlier[2:] == stamp[2:] and earlier.piece is None:
+            if earlier is not None and earlier[2:-1] == stamp[2:-1] and earlier.piece is None:
                 is_suspect = _is_full((yield from revision_rows_steps(revision - 1)))
         for step in () if has_room_for_mark(stamp.message) else (-1, 1):
             is_suspect = is_suspect or bool(
-                (yield from _neighbour_steps(revision, step, lambda other: other[2:] == stamp[2:]))
+                (yield from _neighbour_steps(revision, step, lambda other: other[2:-1] == stamp[2:-1]))
             )
     if not is_suspect:
         return ""

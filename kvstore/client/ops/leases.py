@@ -50,8 +50,10 @@ def grant_call(ttl_seconds: Seconds, lease: int = 0) -> Call:
 
 
 def ownerless_grant_steps(ttl_seconds: int, lease: int) -> Steps[None]:
-    """For an operator other than root, and with no other write under way. A leader of release 0.4 answers
-    BadRequest. The call has no session, so a second attempt may find the lease of the first."""
+    """For an operator other than root, and with no other write under way.
+
+    The call has no session, so a second attempt may find the lease of the first.
+    """
     body = protocol_lease.ownerless_grant_body(ttl_seconds, lease)
     call = Call(protocol.WRITE, decode_lease_granted, len(body))
     call.body = body

@@ -129,7 +129,7 @@ def decode_quotas(result: list[Any]) -> list[Quota]:
 
 
 def decode_binding_quotas(result: list[Any]) -> list[Quota]:
-    """Also returns the quotas above the user's own paths, which nodes name from release 0.4 on."""
+    """Also returns the quotas above the user's own paths, if the result has any."""
     return decode_quotas(result) + (decode_quotas([*result[:2], result[3]]) if len(result) > 3 else [])
 
 

@@ -81,6 +81,7 @@ class Peers:
         self._heard_at: dict[str, float] = {}  # when each member was heard last, or became a member
         self._retired: frozenset[str] = frozenset()
         self._is_mute = False
+        self.shunned: frozenset[str] = frozenset()
         self._index = 0  # of the configuration in force
         self.founding: str | None = None  # its mark; None: the log has no founding yet
         # The newest configuration that another member has sent, and its index. Only its addresses count.
@@ -119,10 +120,15 @@ class Peers:
         self._is_mute = True
         self._mute_retired()
 
+    def shun(self, nodes: Iterable[str]) -> None:
+        """Sends nothing to these nodes, so they get no vote, acknowledgement or entry."""
+        self.shunned = frozenset(nodes)
+        self._mute_retired()
+
     def _mute_retired(self) -> None:
         """One that announces itself is answered: it may have returned, and lead, while this node was away."""
         unspoken = self.audience() if self._is_mute else ()
-        self._host.mute((self._retired - self._guests.keys()).union(unspoken))
+        self._host.mute((self._retired - self._guests.keys()).union(unspoken, self.shunned))
 
     def visit(self, members: Mapping[str, str], now: float) -> None:
         """Connects to members of the cluster that this node waits to be added to, to announce itself.

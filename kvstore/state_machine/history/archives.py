@@ -72,11 +72,6 @@ class Archives:
 
         A note from the future is as bad as an old one: it would hide a failure until its time has come.
         """
-        nonces = {name: digest_of(name).hex() for name in self.by_name}
-        # Archivers before 0.7 may use another nonce, so the best of those counts for each unheard archive.
-        other_ms = min((lag for nonce, lag in lags_ms.items() if nonce not in nonces.values()), default=0)
-        if self.forgotten_ms and now_ms - other_ms <= self.forgotten_ms:
-            other_ms = 0
         rows = [
             ExpectedArchive(
                 name,
@@ -85,9 +80,12 @@ class Archives:
                 abs(now_ms - (notes.verified_ms or notes.began_ms)),
                 notes.verified_ms > 0,
                 is_lost := name == _OF_LOST_CLUSTER or not notes.base_ms,
-                0 if is_lost else lags_ms.get(nonces[name], other_ms),
+                0 if is_lost else lags_ms.get(digest_of(name).hex(), 0),
             )
             for name, notes in sorted(self.by_name.items())
         ]
-        lags = [row.lag_ms for row in rows] or [other_ms]
+        # An archiver tells its lag before the cluster expects its archive, and after that was forgotten.
+        best_ms = min(lags_ms.values(), default=0)
+        is_forgotten = self.forgotten_ms and now_ms - best_ms <= self.forgotten_ms
+        lags = [row.lag_ms for row in rows] or [0 if is_forgotten else best_ms]
         return {"archives": rows, "archive_lag_ms": max(lags) if all(lags) else 0}

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.7 0.8
 # A nightly backup is saved under a lock, and brings a deleted key back.
 assent put /app/level "level $RUN"
 assent lock /locks/backup -- assent snapshot save "backup$RUN"

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A CI job starts a cluster, and uses it at once.
 export ASSENT_ENDPOINTS="127.0.0.1:$UP_PORT,127.0.0.1:$((UP_PORT + 1)),127.0.0.1:$((UP_PORT + 2))"
 assent up --port "$UP_PORT" &

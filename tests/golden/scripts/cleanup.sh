@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A nightly job deletes 2 MB of reports, and nothing beside them.
 python3 -c '
 from assentd import Client

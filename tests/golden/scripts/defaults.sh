@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.7 0.8
 # An installation stores defaults, and leaves what an operator has chosen.
 assent put /app/level debug
 echo '{"level": "info", "hosts": ["a", "b"]}' > defaults.json

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.7 0.8
 # A deploy makes the settings equal to its file, and starts the program with them.
 printf 'level: info\nrelease: %s\nonly_in_%s: 1\n' "$RUN" "$RUN" > app.yaml
 assent import app.yaml --prefix /app --replace -m "release $RUN"

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # The program stores records by number below a path that the deploy's file has as an empty list.
 printf 'level: info\nblocked: []\n' > app.yaml
 assent put "/app/blocked/4821$RUN/reason" spam

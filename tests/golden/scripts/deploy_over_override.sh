@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A deploy replaces a temporary override by a lasting value.
 assent put /app/level debug --ttl 600
 echo 'level: info' > app.yaml

@@ -1,4 +1,3 @@
-# Passes on: 0.7 0.8
 # A deploy takes a host out of a list.
 echo 'hosts: [a, b, c]' | assent import - --format yaml --prefix /app
 echo 'hosts: [a, c]' | assent import - --format yaml --prefix /app

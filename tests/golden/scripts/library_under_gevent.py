@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 """A gevent worker keeps a replicated counter through a restart."""
 
 from gevent import monkey

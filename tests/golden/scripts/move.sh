@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # An unattended move from etcd, into a cluster that was tried with a put.
 etcdctl put /app/level "level $RUN"
 assent put /trial 1

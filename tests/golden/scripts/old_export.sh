@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # An old export brings a setting back. A broker that came since then stays.
 if [ "$RUN" = 1 ]; then
   for key in brokers/0 brokers/1 level; do assent put "/app/$key" old; done

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A playbook's list of rights grows between two runs. It runs as root, through ASSENT_KEYS.
 assent user add web --write /app $(seq -f "--read /shared%g" "$RUN")
 assent put "/shared$RUN/motto" hello

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A playbook narrows a user's right. It runs as root, through ASSENT_KEYS.
 [ -f web.key ] || assent user add web --write /app
 assent user grant web --write /app/web

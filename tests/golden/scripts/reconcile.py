@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 """A controller begins a transaction, and drops it if nothing has to change."""
 
 import warnings

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A staging cluster is refreshed from etcd. The copy of a lease ends between two nights.
 [ -f lease ] || etcdctl lease grant 3600 | cut -d ' ' -f 2 > lease
 [ "$RUN" = 2 ] || etcdctl put /services/a up --lease "$(cat lease)"

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.7 0.8
 """A service announces itself under a lease, and a watcher sees it come and go."""
 
 from assentd import Client

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.7 0.8
 # A deploy that fails its check is taken back.
 good=$(assent -w json put /app/level info | python3 -c 'import json, sys; print(json.load(sys.stdin)["revision"])')
 echo '{"level": "wrong", "new": 1}' | assent import - --format json --prefix /app

@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.8
 # A start script reads its settings into bash.
 assent put /app/log '${LOG_DIR}/app.log'
 assent put /app/price "it's 5\$"

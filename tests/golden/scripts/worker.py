@@ -1,4 +1,3 @@
-# Passes on: 0.6 0.7 0.8
 """A worker drains a queue, and counts its jobs under a lock."""
 
 import os

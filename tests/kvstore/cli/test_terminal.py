@@ -101,7 +101,6 @@ def test_files_and_json_are_text_on_a_terminal(nodes: ProcessCluster) -> None:
 def test_the_name_of_a_client_is_marked_as_unverified(nodes: ProcessCluster, command: str) -> None:
     shown = on_terminal(nodes, *command.split())
     assert " (unverified) on " in shown
-    assert "calls itself" not in shown
 
 
 def test_a_user_does_not_pass_for_an_unverified_client(monkeypatch) -> None:

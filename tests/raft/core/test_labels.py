@@ -16,7 +16,8 @@ from raft.core.membership import Configuration, is_name
 IDS = st.integers(1, 2**64 - 1)
 MARKS = st.just("") | IDS.map("{:016x}".format)
 FLAGS = [st.booleans()] * 3
-LABELS = st.builds(Label, MARKS, *FLAGS, IDS, st.sampled_from(["", "tcp://a:1"])) | st.just(Label())
+ENDPOINTS = st.sampled_from(["", "tcp://a:1"])
+LABELS = st.builds(Label, MARKS, *FLAGS, IDS, ENDPOINTS, st.booleans()) | st.just(Label())
 
 
 @given(LABELS)

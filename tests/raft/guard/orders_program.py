@@ -1,4 +1,4 @@
-"""A replica of a class with ordinary habits, for any release of the library from 0.6 on.
+"""A replica of a class with ordinary habits, for this release of the library or the last.
 
 Its arguments are its name, the members and the habits, as JSON. It answers each line with a line of JSON.
 """

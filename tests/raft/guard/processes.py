@@ -1,4 +1,4 @@
-"""Runs orders_program.py in processes, each with a hash seed of its own and any release of the library."""
+"""Runs orders_program.py in processes, each with a hash seed of its own and a chosen release."""
 
 import json
 import os
@@ -8,7 +8,6 @@ import sys
 from itertools import count
 from pathlib import Path
 
-from kvstore.testing.ports import free_ports
 from tests.harness.process_cluster import ROOT
 
 PROGRAM = Path(__file__).with_name("orders_program.py")
@@ -20,7 +19,7 @@ class Processes:
 
     def __init__(self, path, habits=(), *, source_tree=ROOT, size=3, seed=1):
         self.path, self.habits, self.source_tree = path, set(habits), source_tree
-        self.members = {f"n{n}": f"tcp://127.0.0.1:{port}" for n, port in enumerate(free_ports(size), 1)}
+        self.members = {f"n{n + 1}": f"ipc://n{n + 1}.peer" for n in range(size)}  # as in recorded data
         self.running, self.placed, self._seeds = {}, 0, count(100 * seed)
 
     def start(self, *names):

@@ -1,6 +1,6 @@
 """A class with an ordinary habit goes through drawn stops and crashes in real processes, and always serves.
 
-`make campaign NAME=releases` draws more. With ASSENT_RELEASE=0.7.0, it tries that release instead.
+`make campaign NAME=releases` draws more.
 """
 
 import os
@@ -8,7 +8,6 @@ from random import Random
 
 import pytest
 
-from tests.golden.releases import unpack_program
 from tests.raft.guard.processes import Processes
 
 FIRST = int(os.environ.get("ASSENT_FIRST_SEED", 1))
@@ -21,8 +20,6 @@ HABITS = "list of a set", "default of the host", "asdict", "timestamp"
 def test_a_program_that_has_served_serves_again(seed, tmp_path):
     rng, habit = Random(seed), HABITS[seed % len(HABITS)]
     replicas = Processes(tmp_path, [habit], size=rng.choice([3, 3, 3, 1]), seed=seed)
-    if version := os.environ.get("ASSENT_RELEASE"):
-        replicas.source_tree = unpack_program(tmp_path / "release", version)
     names = list(replicas.members)
     events = [(names, True), (names, False), *(([rng.choice(names)], kills) for kills in (True, False))]
     with replicas:

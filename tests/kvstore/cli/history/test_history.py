@@ -98,7 +98,7 @@ def test_the_log_tells_who_did_what_and_why(desk):
         ("deleted", "1"),
     ]
     shown = desk.lines(f"log ~ --patch --since {first + 1} --until {first + 1}")
-    assert "calls itself 'assent put by alice'" in shown[0]
+    assert "'assent put by alice' (unverified)" in shown[0]
     assert shown[1:] == ["  message: slow", "  changed  ~/a", "    - 30", "    + 90", ""]
     assert len(desk.json("log ~ --user alice --since 1h")["entries"]) == 3
     assert f"--until {first + 2}" in desk("log ~ --limit 1").stderr

@@ -173,8 +173,8 @@ def test_stamps_of_more_records_than_one_request_takes(client):
     [
         ({"user": "deploy", "key": "ci"}, "deploy (key ci)"),
         ({"user": "deploy"}, "deploy"),
-        ({"user": "root", "client": "assent", "host": "web1"}, "root (calls itself 'assent' on web1)"),
-        ({"client": "billing.py", "host": "web1"}, "calls itself 'billing.py' on web1"),
+        ({"user": "root", "client": "assent", "host": "web1"}, "root ('assent' (unverified) on web1)"),
+        ({"client": "billing.py", "host": "web1"}, "'billing.py' (unverified) on web1"),
         ({"cause": "lease expired"}, "lease expired"),
         ({"cause": "lease revoked", "user": "ops"}, "lease revoked, ops"),
         ({}, "unknown"),

@@ -352,7 +352,7 @@ def test_no_plan_repeats_or_loses_a_queued_job_but_a_deleted_queue_comes_back(cl
     assert state(client, "/mail") == waiting
 
 
-@pytest.mark.parametrize("name", ["lease expired", "calls itself 'x'"])
+@pytest.mark.parametrize("name", ["lease expired", "'x' (unverified)"])
 def test_a_user_does_not_pass_for_another_kind_of_author(name):
     assert Stamp(2, datetime.fromtimestamp(SECONDS, UTC), name).author == f"user {name!r}"
 
