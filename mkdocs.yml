@@ -8,8 +8,6 @@ use_directory_urls: false  # the pages can be read without a web server; the sea
 exclude_docs: |
   *.py
   requirements.txt
-not_in_nav: |
-  docs/seeds.md
 hooks: [docs/hooks.py]
 
 theme:
@@ -146,7 +144,6 @@ nav:
       - docs/protocol.md
       - bench/README.md
       - CHANGELOG.md
-      - docs/reference/earlier-releases.md
   - Contributing:
       - CONTRIBUTING.md
       - docs/architecture.md

@@ -6,8 +6,8 @@ sequence (8 bytes). Everything before the sequence is the same for all frames of
 ends remember it as one string. Express frames have their own connection and count, and the highest bit of
 their sequence is set.
 
-A zero byte and a label may follow the name of the source actor. Releases before 0.6 take both for that name,
-which they do not use. The last zero byte counts, so a name that has one is always followed by another.
+A zero byte and a label may follow the name of the source actor. The last zero byte counts, so a name that
+has one is always followed by another.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """The file that says whose archive this is, and which key it needs. The entries of two clusters must not mix,
 nor encrypted files with plain ones.
 
-Format 1 is that of a plain archive. Format 2 adds the id of the key, and keeps archivers of version 0.3 out.
+Format 1 is that of a plain archive. Format 2 adds the id of the key.
 Format 3 is that of a restored cluster's folder (`lineage.py`). It adds `number` and `replaced`, and its `key`
 may be empty. If a restored cluster begins an archive, formats 1 and 2 have `replaced`, too. No restore needs
-that field, and versions before 0.7 pass over it.
+that field.
 
 The id alone does not tell. Nodes that lose all their disks found a cluster with the same id again.
 """

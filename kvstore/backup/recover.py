@@ -45,7 +45,7 @@ from raft.storage import DirectoryInUse, DiskFull, StorageFailed, WrongDirectory
 KEPT_PREFIX: Final = "before-recovery-"  # the id of the new cluster follows
 _BUILDING_NAME: Final = f"{RECOVERING_NAME}.tmp"
 _NEW_NAME: Final = "new"
-# The identity leaves first and comes last, because a node of 0.2 refuses only a directory without one.
+# The identity leaves first and comes last, because a node refuses a directory without one.
 _OLD_STATE: Final = (IDENTITY_NAME, DRAFT_NAME, FENCE_NAME, FENCE_DRAFT_NAME, LOG_NAME)
 _NEW_STATE: Final = (LOG_NAME, IDENTITY_NAME)
 _BY_HAND: Final = "Use `assent snapshot salvage`, and `assent snapshot restore` into another directory."

@@ -4,7 +4,7 @@ A token names its user and when it was made, and is signed with the stored hash 
 each proxy can check the tokens of all others, and a new password invalidates old tokens. Backups contain the
 hash. So on an encrypted cluster a token also needs a seal, made with a secret of the proxies.
 
-Seals follow the name, in characters that Base64 skips. So a proxy of version 0.2 accepts sealed tokens.
+Seals follow the name, in characters that Base64 skips.
 
 Knows neither clock nor cluster.
 """

@@ -264,7 +264,6 @@ class StoreReplication(ReplicationActor):
         for sender, message in batch:
             if type(message) is StorageRefused:
                 self.meetings.note_refusal(sender.node, message.known_storage_id)
-                # Treat the refusal as a sign that another cluster has a leader. A node that is alone has
-                # asked only a leader of release 0.5, whose frames do not say how its cluster was created.
+                # Treat the refusal as a sign that another cluster has a leader.
                 self._core.founding.meet_leader(sender.node, split_storage(f"#{message.known_storage_id}")[1])
         super().receive(batch)

@@ -110,7 +110,7 @@ SERIES: Final = (
     Series("user_received_bytes_total", "counter", "Bytes of a user's requests", ("user",)),
     Series("user_sent_bytes_total", "counter", "Bytes of the answers to a user", ("user",)),
     Series("user_watches", "gauge", "Topics that a user's connections subscribe to", ("user",)),
-    Series("limit_used_ratio", "gauge", "The used share of a limit, from 0.8 on", ("limit",)),
+    Series("limit_used_ratio", "gauge", "The used share of a limit", ("limit",)),
     Series("watch_streams", "gauge", "Streams that somebody watches"),
     Series("watch_waits", "gauge", "Requests that wait for a lock, or in JSON for a change"),
     Series("watch_messages_total", "counter", "Messages published; each counts once"),

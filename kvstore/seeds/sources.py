@@ -1,7 +1,7 @@
 """What a founder tells the others of its `--restore-from`, and when that keeps them from founding. Pure.
 
 Only the first founder restores, so its source must not be behind another's. This is a message of its own,
-because nodes of 0.6 would refuse a longer `Hello`. They drop this one, and their sources are not compared.
+because the fields of `Hello` are fixed.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ class Blank:
         # The members that have answered this node, and those that have not.
         self._heard = {core.node_id}
         self.unheard = set(core.configuration.members - self._heard)
-        self._doubted: set[NodeId] = set()  # of an earlier release, which cannot say that it has a cluster
+        self._doubted: set[NodeId] = set()  # without a label, so they cannot say that they have a cluster
         self._may_vote = False  # true only within release(), which knows who is in reach
         # Messages of elections that came while the node may not vote: the last of each kind and sender.
         self._kept: dict[tuple[NodeId, type], _Step] = {}

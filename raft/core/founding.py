@@ -119,7 +119,7 @@ class Founding:
         """Takes note of the sender's founding. Returns False if the core must ignore the message."""
         core, is_from_leader = self._core, type(message) in FROM_LEADERS
         if label is None:
-            # An earlier release cannot tell its founding. But no other node leads a cluster of one.
+            # A replica without a label cannot tell its founding. But no other node leads a cluster of one.
             if is_from_leader and core.configuration.founding and self._is_alone():
                 core.send(sender, QUESTION)  # its refusal would tell under which id it knows this node
                 return False

@@ -18,7 +18,7 @@ from raft.core.majority import VoteResult, has_majority, majority_value, vote_re
 
 LONGEST_NAME_BYTES = 255  # of a node's name; messages have no room for longer ones
 _STORAGE_ID = re.compile(r"#(?!0{16})([0-9a-f]{16})\Z")
-# Marks are encoded among the removed names. Releases before 0.6 refuse unknown fields, but pass these on.
+# Marks are encoded among the removed names, because the fields of a stored configuration are fixed.
 _MARK = re.compile(r"#founding:(pending|[0-9a-f]{16})|#storage:[0-9a-f]{16}:(?!0{16})[0-9a-f]{16}")
 _FOUNDING = "#founding"
 PENDING = "pending"  # the founding of a restored snapshot, whose members have had no leader yet
@@ -185,8 +185,8 @@ class Configuration:
         return self._with(self.addresses, marks)
 
     def with_storage_ids(self, ids: Mapping[NodeId, int], *, in_addresses: bool = False) -> Configuration:
-        """The same, with these ids. The service of release 0.5 looks for them in the
-        addresses, where the library of that release would take them for a part of the endpoint."""
+        """The same, with these ids. Stored configurations of the service have them in the addresses, and
+        those of the library among the marks."""
         if in_addresses:
             places = {node: _STORAGE_ID.sub("", self.addresses.get(node, "")) for node in ids}
             addresses = {node: f"{places[node]}#{its:016x}" for node, its in ids.items()}

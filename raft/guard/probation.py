@@ -23,7 +23,7 @@ from raft.guard.machine import MARK_BYTES, SHORTAGE
 from raft.guard.record import Fingerprint, Record
 
 # Once a quorum has answered, the probation waits one election timeout for the other peers. Without a quorum
-# it waits this many timeouts, since the peers may be down or run an earlier release of Assent.
+# it waits this many timeouts, since the peers may be down.
 LONG_PATIENCE: Final = 3
 # Caps the election timeout in both waits. Otherwise the program's first calls would expire meanwhile.
 MOST_PATIENCE_SECONDS: Final = 1.0

@@ -1,4 +1,4 @@
-"""What format 2 says about a stream, in places where release 0.6 does not look.
+"""What format 2 says about a stream, in places that format 1 leaves unused.
 
 The notes have the layout of each type of the user's, and the spare places: the fields and attributes that
 have their default wherever they occur. A reader may drop a spare place that it does not know.

@@ -182,7 +182,7 @@ class Meetings:
         is_new = self._core.storages.right is Right.NEW or bool(self._core.configuration.members)
         if label.is_bound and (is_new or type(message) in FROM_LEADERS):
             self.note_refusal(node, f"{label.receiver_id:016x}")
-        self._core.founding.hear_answer(node, label, has_same_id=True)  # release 0.6 gives no other answer
+        self._core.founding.hear_answer(node, label, has_same_id=True)  # a denial is an answer, too
         if type(message) is Heartbeat and not self._core.is_withdrawn:
             self._core.send(node, QUESTION)
 

@@ -6,33 +6,40 @@ import re
 import zipfile
 
 from tests.docs.markdown import ROOT, anchors
+from tests.golden.releases import PROGRAM
 
 FOLDERS = ("actors", "raft", "kvstore", "assentd", "deploy", "bench", "examples")
 ENDINGS = {".py", ".yml", ".yaml", ".tpl", ".txt", ".service", ".env", ".js"}
-# The links in the programs, charts, units and alert rules of all releases. These run on after an upgrade, so
-# a page or section stays even when nothing in this tree names it. The sections of the alarms stay, too.
+# The links in the programs, chart, units and alert rules of the last release. These run on after an upgrade,
+# so a page or section stays even when nothing in this tree names it. The sections of the alarms stay, too.
 RELEASED = {
     "backup.md": "",
-    "cli.md": "",
     "configuration.md": "",
     "containers.md": "",
     "deployment.md": "",
     "disk.md": "",
+    "django.md": "",
+    "fastapi.md": "",
     "library.md": "",
-    "members.md": "when-a-node-waits",
+    "members.md": "",
+    "node.md": "",
     "operations.md": """
-        a-job-is-overdue a-lost-majority a-node-keeps-crashing backups-by-schedule
-        clients-that-are-turned-away frequent-changes-of-the-leader limit_near member_behind member_silent
-        no_leader one-program-floods-the-cluster other_cluster quorum_at_risk quota_exceeded
-        slow-disks-networks-and-requests space_low the-archive-is-behind writes-that-fail
+        a-job-is-overdue a-node-keeps-crashing backups-by-schedule clients-that-are-turned-away
+        frequent-changes-of-the-leader limit_near member_behind member_silent no_leader
+        one-program-floods-the-cluster puts-are-refused quorum_at_risk quota_exceeded
+        slow-disks-networks-and-requests space_low the-archive-is-behind the-etcd-proxy-does-not-run
+        writes-that-fail
     """,
     "protocol.md": "",
+    "recipes.md": "",
     "recipes/keys.md": "",
     "reference/chart.md": "single-backups",
     "reference/exit-codes.md": "",
+    "reference/json.md": "the-example-client",
+    "reference/raft.md": "",
     "restore.md": "",
-    "seeds.md": "when-a-node-waits",
     "upgrade.md": "revisions-with-16-digits",
+    "zeromq.md": "",
 }
 
 
@@ -52,13 +59,9 @@ def test_the_sections_that_releases_name_stay() -> None:
 
 
 def test_the_pages_and_headings_that_released_programs_name_stay() -> None:
-    named = set()
-    for release in (ROOT / "tests" / "golden").glob("program-*.zip"):
-        with zipfile.ZipFile(release) as program:
-            text = "\n".join(
-                program.read(name).decode() for name in program.namelist() if name.endswith(".py")
-            )
-        named.update(re.findall(r'(?:"([\w ]+)" in )?(docs/[\w/-]+\.md)', text))
+    with zipfile.ZipFile(PROGRAM) as program:
+        text = "\n".join(program.read(name).decode() for name in program.namelist() if name.endswith(".py"))
+    named = set(re.findall(r'(?:"([\w ]+)" in )?(docs/[\w/-]+\.md)', text))
     assert len(named) > 10
     for heading, page in sorted(named):
         path = ROOT / page

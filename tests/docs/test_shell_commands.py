@@ -55,7 +55,7 @@ def calls_in(line: str) -> Iterator[list[str]]:
 
 def mentioned() -> Iterator[Any]:
     """The words after each `assent` that stands within a sentence. The changes may also name what is gone."""
-    for page in (page for page in PAGES if page.name not in ("CHANGELOG.md", "earlier-releases.md")):
+    for page in (page for page in PAGES if page.name != "CHANGELOG.md"):
         text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
         for call in sorted(set(re.findall(r"`assent ([^`]+)`", text)) - {"COMMAND --help", "--version"}):
             yield pytest.param(call, id=f"{page.name}: {call}")

@@ -105,7 +105,6 @@ def documented(text: str, endpoints: Mapping[str, str]) -> str:
     writes if it is slow: how fast this machine is at the moment is not what the README tells."""
     text = re.sub(r"^\d+ of \d+ keys\n", "", text, flags=re.MULTILINE)
     text = re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d [+-]\d{4}", "2026-05-06 14:05:07 +0200", text)
-    # The pages show a terminal, and this text went through a pipe.
     text = re.sub(
         r"('assent \w+)( by [^']+)?' \(unverified\) on \S+", r"\1 by alice' (unverified) on laptop", text
     )

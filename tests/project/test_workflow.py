@@ -60,8 +60,7 @@ def test_the_pins_name_no_index_and_no_folder() -> None:
 
 def test_each_command_of_make_that_a_page_or_workflow_shows_exists() -> None:
     """The changelog also has those of earlier releases."""
-    changelog = {Path("CHANGELOG.md"), Path("docs/reference/earlier-releases.md")}
-    for path in set(text_files()) - changelog - {Path("tests/project/test_workflow.py")}:
+    for path in set(text_files()) - {Path("CHANGELOG.md"), Path("tests/project/test_workflow.py")}:
         shown = re.findall(r"(?:`|- |command: |^    )make ([a-z][\w-]*)(?: NAME=(\w+))?", source(path), re.M)
         assert {f"{target}-{name}" if name else target for target, name in shown} <= TARGETS, path
 

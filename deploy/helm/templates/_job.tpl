@@ -36,7 +36,6 @@
         env:
         {{- include "assent.clientVariables" $chart | nindent 8 }}
         {{- if not $isHook }}
-        {{- /* Images up to 0.7 ignore this variable. They take no lock, so only their hook may make users. */}}
         - {name: FIRST_USERS, value: {{ quote $usersText }}}
         {{- end }}
         resources:

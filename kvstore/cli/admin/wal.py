@@ -32,7 +32,7 @@ _DIRECTORY = click.argument(
     "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
 BACKUP = Address(exists=True, allow_dash=True)  # a backup file, or an archive
-# Scripts read the arguments of these operations as one list, as earlier releases have shown them.
+# The documented JSON has the arguments of these operations as one list.
 _UNNAMED = {"compact", "raise_revision", "lease_grant", "lease_revoke", "raise_restored", "switch_rules"}
 _UNNAMED |= {"count_quotas", "begin_history", "tell_time"}
 _YEAR_10000_MS = 253_402_300_800_000  # no later time can be shown as a date

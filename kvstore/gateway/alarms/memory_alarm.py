@@ -18,8 +18,7 @@ BARE_BYTES: Final = 48 * MEBIBYTE  # about what a node needs without a store
 class MemoryNotice:
     """gateway to the other nodes' gateways: each second while memory is low, and at once when it changes.
 
-    `is_full` without `is_low` says that other programs have filled the memory. Release 0.4 takes that for no
-    shortage, and so refuses no put for it.
+    `is_full` without `is_low` says that other programs have filled the memory.
     """
 
     is_low: bool

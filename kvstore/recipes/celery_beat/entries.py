@@ -1,6 +1,6 @@
 """An entry of Celery's `beat_schedule` as a job of Assent: translated as a whole, or refused.
 
-May know: Celery's schedules, timetables and the paths of jobs; no client. Beats of 0.3 may run beside these.
+May know: Celery's schedules, timetables and the paths of jobs; no client.
 So an entry keeps the path that it had there, and the stored schedule, too, unless that was wrong.
 """
 
@@ -126,7 +126,7 @@ def _relative(when: Any) -> tuple[str | timedelta, str]:
     year = (datetime.now(UTC) + timedelta(days=days) for days in range(0, 366, 14))
     if not any(each.astimezone(zone).utcoffset() % timedelta(seconds=unit) for each in year):  # type: ignore[operator]
         return timedelta(seconds=count * unit), "UTC"
-    # Beats of 0.3 can follow a cron expression, but no local interval.
+    # Stored jobs have these as cron expressions, and all beats of an app must agree on the form.
     if unit == DAY_SECONDS and count in (1, 7):
         return "0 0 * * *" if count == 1 else "0 0 * * thu", _name_of(zone)
     if unit == 3600 and 24 % count == 0:

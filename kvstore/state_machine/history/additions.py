@@ -1,7 +1,7 @@
 """What cluster version 4 adds to the state, as it stands in the last item of a snapshot.
 
 May know: the history and its parts. The additions are a map of named parts, so that later rules can add
-theirs. Release 0.3 passes over them, so its clients can save and restore a backup that has them.
+theirs.
 """
 
 from __future__ import annotations

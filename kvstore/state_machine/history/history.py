@@ -48,7 +48,7 @@ TOO_MANY_PATHS: Final = error_result(
 )
 TOO_MANY_PINS: Final = error_result(TOO_LARGE, f"{MAX_PINS} repairs are unfinished: finish one first")
 MAX_EPOCHS: Final = 1000
-# Do not reword: sessions store results, so the fingerprint would differ from that of nodes of 0.4.
+# Do not reword: sessions store results, so a stored log would replay to another fingerprint.
 TOO_MANY_EPOCHS: Final = error_result(TOO_LARGE, f"the time was set back {MAX_EPOCHS} times: mend the clocks")
 MAX_GAPS: Final = 100
 _MAX_CACHED: Final = 4096
