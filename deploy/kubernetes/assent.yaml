@@ -1,6 +1,6 @@
 # Three encrypted nodes of Assent, each with its own volume: docs/containers.md says how to use them.
 #
-# `make manifests` has made this file from the chart in deploy/helm (fddb7dc9714a).
+# `make manifests` has made this file from the chart in deploy/helm (fb89244563b1).
 ---
 apiVersion: v1
 kind: Service

@@ -1,6 +1,6 @@
 # Regular backups of the nodes of assent.yaml, on a volume of their own.
 #
-# `make manifests` has made this file from the chart in deploy/helm (fddb7dc9714a).
+# `make manifests` has made this file from the chart in deploy/helm (fb89244563b1).
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

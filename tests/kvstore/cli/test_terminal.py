@@ -18,7 +18,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli import escapes
-from kvstore.cli.history.show import author
 from kvstore.client import Client, Stamp
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.kvstore.cli.terminal_tricks import TRICKS, WAIT_SECONDS, assert_is_text
@@ -103,10 +102,9 @@ def test_the_name_of_a_client_is_marked_as_unverified(nodes: ProcessCluster, com
     assert " (unverified) on " in shown
 
 
-def test_a_user_does_not_pass_for_an_unverified_client(monkeypatch) -> None:
-    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    claim = author(Stamp(1, datetime.now(UTC), client="billing"))
-    assert author(Stamp(1, datetime.now(UTC), user=claim)) == "user \"'billing' (unverified)\""
+def test_a_user_does_not_pass_for_an_unverified_client() -> None:
+    claim = Stamp(1, datetime.now(UTC), client="billing").author
+    assert Stamp(1, datetime.now(UTC), user=claim).author == "user \"'billing' (unverified)\""
 
 
 def test_a_pipe_gets_the_bytes(nodes: ProcessCluster) -> None:

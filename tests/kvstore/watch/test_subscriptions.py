@@ -190,13 +190,13 @@ def test_trees_are_found_by_their_roots_however_many_are_watched() -> None:
     their own, 44 were refused, and after the loss of another node they waited for ever."""
     hub = Hub()
     roots = [b"/svc/%d" % number for number in range(300)]
-    hub.subscribe(*[stream_topic(root, root + b"0") for root in roots])
+    hub.subscribe(*[stream_topic(root, root + b"0", is_tree=True) for root in roots])
     assert hub.hub.status()["watch_streams"] == 300
     assert hub.hub.status()["refused_subscriptions"] == 0
     heard = {frame[0] for frame in hub.put(b"/svc/7/address")}
-    assert heard == {stream_topic(b"/svc/7", b"/svc/70")}
+    assert heard == {stream_topic(b"/svc/7", b"/svc/70", is_tree=True)}
     key = CountedKey(b"/svc/29x")
     hub.hub.feed([(key, b"v", 3, 3, 1, 0)], lambda *_: None)
     assert hub.hub.announcements() == [] and key.looks <= len(key) + 1
-    hub.hub.subscribed([b"\x00" + stream_topic(root, root + b"0") for root in roots])
+    hub.hub.subscribed([b"\x00" + stream_topic(root, root + b"0", is_tree=True) for root in roots])
     assert hub.hub.status()["watch_streams"] == 0

@@ -49,7 +49,7 @@ def test_top_shows_each_node_and_how_fast_the_store_changes() -> None:
     shown = run(cluster, *words).stdout
     first, second = (table.splitlines() for table in shown.split("NODE ")[1:])
     assert first[0].split()[:4] == ["ROLE", "MEMBER", "CHANGES/S", "BEHIND"]
-    assert first[1].split()[:8] == ["n1", "leader", "voter", "-", "2", "3", "40", "MiB"]
+    assert first[1].split()[:8] == ["n1", "leader", "voter", "-", "2", "3", "40.0", "MiB"]
     assert "1.5 KiB" in first[1]
     assert second[1].split()[3] == "0"
     assert "unreachable" in second[2]

@@ -191,7 +191,7 @@ def test_an_import_needs_a_file_and_a_format(cluster: FakeCluster, tmp_path: Pat
 def test_toml_cannot_say_null(cluster: FakeCluster) -> None:
     run(cluster, "import", "-", "--format", "json", data=b'{"a": {"b": null}}')
     assert (
-        "a.b: TOML has no null"
+        "a/b: TOML has no null"
         in run(cluster, "export", "/", "--format", "toml", expect=exit_codes.BAD_TREE).stderr
     )
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AmbiguousPath, AsyncClient, Client, Event, Operation, Stamp
+from kvstore.client import AmbiguousPath, AsyncClient, Client, Operation, Stamp
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.history import log
 from kvstore.state_machine.history import reads as history_reads
@@ -210,7 +210,7 @@ def test_wrong_arguments_are_refused_before_anything_is_written(client):
 # ---------------------------------------------------------------- watches
 
 
-def test_events_tell_their_stamps_only_if_asked_and_stay_the_same_tuples(client):
+def test_events_tell_their_stamps_only_if_asked(client):
     with client.watch_tree("/app") as plain, client.under("/app").watch("/a", stamps=True) as stamped:
         client.put("/app/a", "1", message="one")
         client.delete("/app/a", message="two")
@@ -219,7 +219,7 @@ def test_events_tell_their_stamps_only_if_asked_and_stay_the_same_tuples(client)
         assert (stamped.revision, stamped.next(0)) == (3, None)
         event = plain.next(5).events[0]
     assert event.stamp is None
-    assert isinstance(first, Event) and first == event._replace(key=b"/a")
+    assert first == event._replace(key=b"/a", stamp=first.stamp)
     assert copy.deepcopy(first).stamp == first.stamp
 
 

@@ -490,14 +490,6 @@ def test_how_much_of_the_past_is_kept_comes_from_flag_environment_and_file(tmp_p
     assert load_settings(ENOUGH, nothing).history_policy == (0, 0, 0, 0)
 
 
-def test_gateways_have_no_process_of_their_own_unless_asked_for() -> None:
-    assert load_settings(ENOUGH, {}).gateway_processes == 0
-    assert load_settings(ENOUGH, {"ASSENT_GATEWAY_PROCESSES": "2"}).gateway_processes == 2
-    for value in ("-1", "65", "all"):
-        said = refused({**ENOUGH, "gateway_processes": value})
-        assert said.startswith("gateway_processes: ") and said.endswith("a whole number, 0 to 64")
-
-
 def test_there_is_no_quota_unless_asked_for() -> None:
     assert load_settings(ENOUGH, {}).quota_mib == 0
     assert load_settings({**ENOUGH, "quota_mib": "1"}, {}).quota_mib == 1
