@@ -246,7 +246,7 @@ def test_a_command_has_ended_when_its_lease_may_be_over(monkeypatch, crowd, ende
     monkeypatch.setattr(os, "kill", note)
     monkeypatch.setattr(os, "killpg", note)
     os.write(holder, struct.pack("d", lease_ends_at))
-    guard_process._stand_guard(told, -1, command, holder)
+    guard_process._stand_guard(told, -1, command, holder, tie=None)
     os.close(told)
     os.close(holder)
     assert max(signals[-own, signal.SIGTERM], signals[command, signal.SIGTERM]) < lease_ends_at - 0.6
@@ -401,6 +401,51 @@ def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None
         os.kill(os.getpgid(running[0]), signal.SIGKILL)
         ended(process, exit_codes.LOCK_LOST)
         wait_for(lambda: not any(is_running(each) for each in running))
+
+
+@pytest.mark.full
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    "words", [("lock", "/lock"), ("elect", "/lock", "me"), ("cron", "/job", "@every 1s")]
+)
+def test_a_command_ends_though_its_holder_and_its_guard_are_killed(cluster: FakeCluster, words) -> None:
+    with started(cluster.endpoints, *words, "--ttl", "60", "--", "sh", "-c", STUBBORN) as process:
+        running = [int(word) for word in line_of(process).split()]
+        both = process.pid, os.getpgid(running[0])
+        for number in (signal.SIGSTOP, signal.SIGKILL):  # so that neither sees the end of the other
+            for each in both:
+                os.kill(each, number)
+        wait_for(lambda: not any(is_running(each) for each in running), seconds=WAIT_SECONDS / 2)
+
+
+# The script ends at SIGTERM. Its server then waits for a file, as if it saved its work.
+SCRIPT_WITH_A_SERVER = """
+save() { echo saving; until [ -e "$0" ]; do sleep 0.05; done; echo saved; exit; }
+(trap save TERM; echo up; while :; do sleep 0.05; done) &
+wait
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_after_sigterm_a_scripts_server_may_finish_while_the_lock_is_held(
+    cluster, client, tmp_path, is_revoked
+):
+    words = "lock", "/lock", "--ttl", "60", "--", "sh", "-c", SCRIPT_WITH_A_SERVER, str(tmp_path / "saved")
+    with (
+        started(cluster.endpoints, *words) as process,
+        client.watch("/lock/", prefix=True, puts=False) as watch,
+    ):
+        assert line_of(process).strip() == "up"
+        process.terminate()
+        assert line_of(process).strip() == "saving"
+        assert watch.next(2 * guard_process.GRACE_SECONDS) is None
+        if is_revoked:
+            revoke(client, *queued(client))
+        else:
+            (tmp_path / "saved").touch()
+        printed, _ = process.communicate(timeout=WAIT_SECONDS)
+        assert ("saved" in printed) is not is_revoked and not queued(client)
 
 
 LOST_EARLY = """

@@ -157,3 +157,11 @@ def test_a_descendant_in_another_group_ends_before_the_next_start(nodes: Process
         process.terminate()
         assert process.wait(WAIT_SECONDS) == 128 + signal.SIGTERM
         wait_for(lambda: not is_running(second))
+
+
+@pytest.mark.linux
+def test_a_command_ends_when_the_caller_is_killed(nodes: ProcessCluster) -> None:
+    with started(nodes.endpoints, "run", "/killed", "--", "sh", "-c", "echo $$; exec sleep 600") as process:
+        command = int(line_of(process))
+        process.kill()
+        wait_for(lambda: not is_running(command))
