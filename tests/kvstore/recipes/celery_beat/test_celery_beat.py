@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import random
+import signal
+import time
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -17,6 +19,7 @@ from celery.schedules import BaseSchedule, crontab, schedule
 from kvstore.client import Client, ClusterMismatch, KeyRefused
 from kvstore.errors import PermissionDenied
 from kvstore.recipes import Jobs, Schedule, celery_beat
+from kvstore.recipes.celery_beat import stopping
 from kvstore.recipes.celery_beat.entries import part_of, timetable_of
 from kvstore.recipes.schedules.timetable import Timetable
 from tests.harness.waiting import wait_for
@@ -112,6 +115,35 @@ def test_a_send_that_fails_or_is_interrupted_is_shown_and_not_repeated(beats):
         two.tick_until(lambda: False)
     two.tick()
     assert two.jobs.get("shop/report").counts == {"ok": 0, "failed": 1, "died": 1} and two.sent == []
+
+
+@pytest.mark.posix
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_stopped_beat_sends_the_task_that_it_has_claimed_unless_that_hangs(beats, monkeypatch, hangs):
+    def stop_this_beat():
+        signal.raise_signal(signal.SIGINT)
+        if hangs:
+            time.sleep(WAIT_SECONDS)
+
+    monkeypatch.setattr(stopping, "LONGEST_SECONDS", 0.1 if hangs else WAIT_SECONDS)
+    two = beats({"report": {"task": "report", "schedule": YEARLY, "args": [BeatLazyFunc(stop_this_beat)]}})
+    two.tick()
+    two.jobs.run_now("shop/report")
+    with pytest.raises(KeyboardInterrupt):
+        two.tick_until(lambda: False)
+    two.tick()
+    assert two.jobs.get("shop/report").counts == {"ok": int(not hangs), "failed": 0, "died": int(hangs)}
+    assert len(two.sent) == int(not hangs) and signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+def test_beats_share_the_job_of_an_entry_whose_name_has_an_address_in_memory(beats):
+    for addresses in (("0x7f01", "0x7f02"), ("0x7fa1", "0x7fa2")):  # two processes, with two entries each
+        two = beats({f"report(<Shop object at {each}>)": REPORT["report"] for each in addresses})
+        two.tick()
+    assert [job.name.rpartition("/")[2] for job in two.jobs.list()] == [
+        "report(<Shop object>)",
+        "report(<Shop object>)+",
+    ]
 
 
 def test_a_beat_outlasts_an_outage(beats, cluster, monkeypatch, caplog):
@@ -284,7 +316,7 @@ def test_a_departure_from_celery_is_logged(beats, caplog):
         f"a({object()})": {"task": "a", "schedule": 10**8},
     }
     beats(entries | REPORT).tick()
-    assert all(each in caplog.text for each in ("clock of Asia/Tokyo", "last_run_at", "address in memory"))
+    assert all(each in caplog.text for each in ("clock of Asia/Tokyo", "last_run_at"))
     assert "'report'" not in caplog.text
 
 
