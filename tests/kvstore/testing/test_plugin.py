@@ -163,15 +163,17 @@ def test_it(assent_client):
     assert assent_client.get("/a").value == b"1"
 """
 IN_A_TEST = """
-import assentd, os
+import assentd, os, pytest
+USUAL = os.environ["ASSENT_ENDPOINTS"]
 
-def test_chosen_endpoints(assent_cluster, monkeypatch):
-    assentd.Client(os.environ["ASSENT_ENDPOINTS"]).close()
-    monkeypatch.setenv("ASSENT_ENDPOINTS", ",".join(assent_cluster.endpoints))
-    assentd.Client().close()
+def test_code_with_its_own_client(assent_client):
+    with assentd.Client(timeout_seconds=60) as own:
+        own.put("/a", "1")
+    assert assent_client.get("/a").value == b"1"
 
-def test_usual_endpoints(assent_cluster):
-    assentd.Client().close()
+def test_chosen_endpoints(assent_cluster):
+    with assentd.Client(USUAL, timeout_seconds=0.1) as chosen, pytest.raises(assentd.AssentError):
+        chosen.get("/a")
 """
 
 
@@ -187,9 +189,8 @@ def test_a_client_that_was_made_at_import_is_named_before_a_test_uses_it(tmp_pat
     assert "1 passed, 1 error" in output and "uses tcp://usual and not assent_cluster" in output
 
 
-def test_a_client_that_a_test_makes_is_named_unless_the_test_chose_its_endpoints(tmp_path: Path) -> None:
-    output = beside_a_usual_cluster(tmp_path, IN_A_TEST)
-    assert "1 failed, 1 passed" in output and "uses tcp://usual and not assent_cluster" in output
+def test_a_client_that_a_test_makes_uses_the_cluster_of_the_tests_unless_it_names_another(tmp_path: Path):
+    assert "2 passed" in beside_a_usual_cluster(tmp_path, IN_A_TEST)
 
 
 def test_a_setting_leads_a_client_that_is_made_at_import_to_the_cluster_of_the_tests(tmp_path: Path) -> None:
