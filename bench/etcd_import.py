@@ -19,7 +19,7 @@ from kvstore.client import Client
 from kvstore.move.etcd_access import Access
 from kvstore.move.etcd_gateway import Gateway
 from kvstore.move.etcd_side import EtcdSide
-from kvstore.move.mirror import Put, batches
+from kvstore.move.mirror import Put, requests_of
 from kvstore.testing.ports import free_ports
 
 WAIT_SECONDS = 600
@@ -29,7 +29,9 @@ TTL_SECONDS = 3600  # so that no lease ends while the releases take turns
 def fill(url: str, count: int) -> None:
     etcd, leases = EtcdSide(Gateway(url, Access(), WAIT_SECONDS)), range(10**12, 10**12 + count)
     etcd.grant(dict.fromkeys(leases, TTL_SECONDS))
-    etcd.write(list(batches((Put(b"/services/%d" % lease, b"up", lease) for lease in leases), lambda _: 0)))
+    etcd.write(
+        list(requests_of((Put(b"/services/%d" % lease, b"up", lease) for lease in leases), lambda _: 0))
+    )
 
 
 def last_run_seconds(assent: str, url: str, count: int) -> float:

@@ -113,9 +113,7 @@ def _write_entry(entry: LogEntry, patch: bool) -> None:
 def _write_table(entries: list[LogEntry], patch: bool) -> None:
     rows: list[list[bytes | str]] = []
     for revision, stamp, changes, _ in entries:
-        when, who, why = (
-            (format_time(stamp.time), show.author(stamp), stamp.message) if stamp else ("-", "-", "")
-        )
+        when, who, why = (format_time(stamp.time), stamp.author, stamp.message) if stamp else ("-", "-", "")
         why = stamp.piece.behind(why) if stamp and stamp.piece else why
         for change in changes:
             values = [show.cell(change.before), show.cell(change.after)] if patch else []
