@@ -6,7 +6,7 @@ judge.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -14,7 +14,6 @@ from kvstore.health import doctor_time
 from kvstore.health.alarms import ToldAlarm, merged
 from kvstore.health.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
 from kvstore.health.findings import Finding, findings, stranger_remedy
-from kvstore.health.quantiles import quantile
 from kvstore.health.repairs import remarks
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 from kvstore.remedies import REMEDIES, remedy_name
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
 
 MAX_LAG_ENTRIES: Final = 10_000  # a node further behind may need a snapshot, as logs keep no more
 MAX_SYNC_SECONDS: Final = 0.1
+_RECENT: Final = "in the last 2 min"  # the span of the timings that nodes report
 PROXY_DOWN_SECONDS: Final = 60  # as in the alert AssentEtcdProxyDown
 # docs/configuration.md: the election timeout should be three times the longest round trip.
 ROUND_TRIPS_IN_ELECTION: Final = 3
@@ -379,26 +379,22 @@ def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
         remedy = "Start all nodes with the same --election-timeout-ms."
         yield CheckResult(WARNING, "round trips", f"the election timeouts differ: {found}", remedy)
     timings = [
-        _timing(
-            f"from {node.name} to {peer}",
-            times,
-            node.metrics.get("peer_round_trip_recent_milliseconds", {}).get(peer),
-        )
+        (milliseconds / 1000, f"from {node.name} to {peer}")
         for node in cluster.nodes
         if node.status is not None and node.status.role == "leader"
-        for peer, times in node.metrics.get("peer_round_trip_seconds", {}).items()
+        for peer, milliseconds in node.metrics.get("peer_round_trip_recent_milliseconds", {}).items()
     ]
     if not timings or not known:
         return
-    seconds, where, span = max(timings)
+    seconds, where = max(timings)
     if not seconds:
-        yield CheckResult(OK, "round trips", f"none was measured {span}")
+        yield CheckResult(OK, "round trips", f"none was measured {_RECENT}")
         return
     # A histogram gives only a time's bucket. So warn only if the bucket's lower bound is already too slow.
     least = max((bound for bound in BOUNDS_SECONDS if bound < seconds), default=0.0)
     most = min((bound for bound in BOUNDS_SECONDS if bound > least), default=least)
     found = (
-        f"the 99th percentile {where} {span} is between {_milliseconds(least)} and {_milliseconds(most)}; "
+        f"the 99th percentile {where} {_RECENT} is between {_milliseconds(least)} and {_milliseconds(most)}; "
         f"the election timeout is {min(known)} ms"
     )
     if least * 1000 * ROUND_TRIPS_IN_ELECTION > min(known):
@@ -413,26 +409,19 @@ def _round_trips(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 def _syncs(cluster: SeenCluster) -> Iterator[CheckResult]:
     timings = [
-        _timing(node.name, times, node.metrics.get("wal_sync_recent_milliseconds"))
+        (milliseconds / 1000, node.name)
         for node in cluster.nodes
-        if (times := node.metrics.get("wal_sync_seconds"))
+        if (milliseconds := node.metrics.get("wal_sync_recent_milliseconds")) is not None
     ]
     if not timings:
         return
-    seconds, name, span = max(timings)
-    found = f"99 % {span} took at most about {_milliseconds(seconds)} on {name}, the slowest disk"
+    seconds, name = max(timings)
+    found = f"99 % {_RECENT} took at most about {_milliseconds(seconds)} on {name}, the slowest disk"
     if seconds > MAX_SYNC_SECONDS:
         remedy = "Give the data directory a faster disk, or one that nothing else writes to."
         yield CheckResult(WARNING, "disk syncs", found, remedy)
     else:
-        yield CheckResult(OK, "disk syncs", found if seconds else f"none was measured {span}")
-
-
-def _timing(name: str, times: Sequence[float], recent_milliseconds: float | None) -> tuple[float, str, str]:
-    """Returns a 99th percentile in seconds or 0, the name, and the span of time that it covers."""
-    if recent_milliseconds is None:  # a node before release 0.6
-        return quantile(times) or 0.0, name, "since the start"
-    return recent_milliseconds / 1000, name, "in the last 2 min"
+        yield CheckResult(OK, "disk syncs", found if seconds else f"none was measured {_RECENT}")
 
 
 def _milliseconds(seconds: float) -> str:

@@ -22,7 +22,8 @@ from kvstore.seeds.hello import Hello, Introduction
 from kvstore.seeds.sources import SourceEnd
 from raft.message_tags import register_messages
 
-# A tag is never reused: 131 and 134 had other meanings in releases 0.1 and 0.3.
+# A tag is never reused: 131 and 134 had other meanings. A node drops a whole frame that has an unknown tag,
+# so flush before and after sending a message that the last release does not know.
 PEER_TAGS: Final[dict[type, int]] = {
     Announce: 128,
     StorageRefused: 129,

@@ -41,10 +41,8 @@ class IntroducingReplication(ReplicationActor):
         endpoint = core.configuration.addresses.get(self.node)
         if nodes and endpoint and core.last_index:
             message = Introduction(endpoint, core.last_index, core.log.last_term)
-            self.flush()  # a frame of its own: a node that does not know this message drops the whole frame
             for node in nodes:
                 self.send(address_of(node, self.name), message)
-            self.flush()
 
     def _step(self, sender: Address, message: object) -> None:
         if type(message) is not Introduction:

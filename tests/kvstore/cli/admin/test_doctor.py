@@ -45,13 +45,13 @@ def histogram(bucket: int, count: int = 100) -> list[float]:
 def seen(number: int, metrics: dict[str, Any] | None = None, **changes: Any) -> AskedNode:
     status = status_of(number, "leader" if number == 1 else "follower")._replace(**{**WELL, **changes})
     measured = {
-        "wal_sync_seconds": histogram(5),
+        "wal_sync_recent_milliseconds": 3.0,
         "lost_frames_total": {"peer_unreachable": 9},
         "process_open_fds": 60,
         "process_max_fds": 1024,
     }
     if number == 1:
-        measured["peer_round_trip_seconds"] = {"n2": histogram(2), "n3": histogram(3)}
+        measured["peer_round_trip_recent_milliseconds"] = {"n2": 0.3, "n3": 0.7}
     return AskedNode(ENDPOINTS[number - 1], status.node, status, {**measured, **(metrics or {})})
 
 
@@ -85,7 +85,7 @@ def test_a_cluster_that_is_well_passes_every_check() -> None:
         ({"space_free_bytes": 1 << 27}, (WARNING, "disk space")),
         ({"space_free_bytes": 1 << 20, "space": "low"}, (ERROR, "disk space")),
         ({"metrics": {"process_open_fds": 1000}}, (WARNING, "open files")),
-        ({"metrics": {"wal_sync_seconds": histogram(11)}}, (WARNING, "disk syncs")),
+        ({"metrics": {"wal_sync_recent_milliseconds": 200.0}}, (WARNING, "disk syncs")),
         ({"metrics": {"lost_frames_total": {"connection_refused": 1}}}, (WARNING, "dropped frames")),
         ({"alarms": (Alarm("no_leader", "n2", "it knows none", 5),)}, (ERROR, "alarm")),
     ],
@@ -101,7 +101,7 @@ def test_a_proxy_is_missed_after_a_minute(seconds: int, expected: list[tuple[str
 
 def test_round_trips_are_judged_by_the_election_timeout() -> None:
     """A round trip of 300 ms is in the bucket from 205 to 410 ms. It needs a timeout of 900 ms."""
-    slow = {"peer_round_trip_seconds": {"n2": histogram(12), "n3": histogram(1)}}
+    slow = {"peer_round_trip_recent_milliseconds": {"n2": 300.0, "n3": 0.2}}
     nodes = [seen(number, slow if number == 1 else None) for number in (1, 2, 3)]
     assert troubles(*nodes) == [(WARNING, "round trips")]
     patient = [
