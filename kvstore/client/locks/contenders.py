@@ -51,6 +51,11 @@ def contends(name: bytes, item: KeyValue) -> bool:
     return queue_of(item.key, item.lease) in (name, name + READERS, name + WRITERS)
 
 
+def is_directly_in(name: bytes, item: KeyValue) -> bool:
+    """Tells whether a key is NAME/LEASE, and so no reader's or writer's."""
+    return queue_of(item.key, item.lease) == name
+
+
 def find_all(
     name: bytes,
     timeout_seconds: float | None = None,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -206,37 +206,56 @@ class Run(Held[Face]):
         if not self.remaining():
             raise NotHeld(self.key)
 
+    def _abandon(self) -> None:
+        self._limit.cancel()
+        super()._abandon()
+
     def __enter__(self: Run[Client]) -> Run[Client]:
-        self._check_entry(is_async=False)
-        self._held.__enter__()
+        try:
+            self._check_entry(is_async=False)
+            self._held.__enter__()
+        except BaseException:
+            self._held._abandon_entry()
+            raise
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
         """Raises NotHeld if the run counts as dead."""
         try:
-            self._client.lowlevel.run(self._record_block(error))
-        finally:
-            with suppress(NotHeld):
-                self._held.__exit__(kind)
+            try:
+                self._client.lowlevel.run(self._record_block(error))
+            finally:
+                with suppress(NotHeld):
+                    self._held.__exit__(kind)
+        except BaseException:
+            self._abandon()
+            raise
 
     async def __aenter__(self: Run[AsyncClient]) -> Run[AsyncClient]:
-        self._check_entry(is_async=True)
-        await self._held.__aenter__()
+        try:
+            self._check_entry(is_async=True)
+            await self._held.__aenter__()
+        except BaseException:
+            self._held._abandon_entry()
+            raise
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: object
     ) -> None:
         try:
-            await self._client.lowlevel.run(self._record_block(error))
-        except BaseException as raised:
-            await self._held.__aexit__(type(raised))  # raises NotHeld if the lost claim has cancelled that
-            raise
-        try:
-            await self._held.__aexit__(kind)
-        except NotHeld:
-            if not self._is_over:
+            try:
+                await self._client.lowlevel.run(self._record_block(error))
+            except BaseException as raised:
+                await self._held.__aexit__(
+                    type(raised)
+                )  # raises NotHeld if the lost claim has cancelled that
                 raise
+            with suppress(NotHeld) if self._is_over else nullcontext():
+                await self._held.__aexit__(kind)
+        except BaseException:
+            self._abandon()
+            raise
 
 
 def claim(
@@ -257,7 +276,11 @@ def claim(
         held = yield Do(held.acquire)
     except (HeldByAnother, NotHeld):
         return None
-    return Run(client, seen.path, held, max_seconds)
+    try:
+        return Run(client, seen.path, held, max_seconds)
+    except BaseException:  # nobody gets the run, so nobody could end its claim
+        held._abandon_hold()
+        raise
 
 
 class _Claim(Place):

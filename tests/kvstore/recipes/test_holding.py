@@ -19,7 +19,7 @@ def client(cluster):
 
 
 def test_threads_share_a_recipe_and_each_holds_a_place_of_its_own(client):
-    semaphore, together = Semaphore(client, "/slots", 2), threading.Barrier(2)
+    semaphore, together = Semaphore(client, "/slots", 2, reentrant=True), threading.Barrier(2)
     tokens = []
 
     @semaphore
@@ -42,7 +42,8 @@ def test_threads_share_a_recipe_and_each_holds_a_place_of_its_own(client):
 def test_tasks_share_a_recipe_and_each_holds_a_place_of_its_own(cluster):
     async def main():
         async with AsyncClient(cluster.endpoints) as client:
-            semaphore, together, tokens = Semaphore(client, "/slots", 2), asyncio.Barrier(2), []
+            semaphore = Semaphore(client, "/slots", 2, reentrant=True)
+            together, tokens = asyncio.Barrier(2), []
 
             @semaphore
             async def work(number):
@@ -66,7 +67,7 @@ def test_a_reader_that_enters_again_does_not_wait_for_a_writer_that_waits_for_it
         while client.prefix("/lock/write/").count == 0:
             pass
         with lock as again:
-            assert again is held
+            assert again.token == held.token
     writing.join(WAIT_SECONDS)
     assert not writing.is_alive()
 
@@ -89,7 +90,7 @@ def test_a_lost_place_is_told_and_the_recipe_can_be_used_again(client):
 
 def test_a_place_that_an_inner_block_released_is_released_once(cluster, client):
     lock = WriteLock(client, "/lock")
-    with lock, lock as held:
+    with lock as held, held:
         held.release()
         with WriteLock(client, "/lock", wait_seconds=WAIT_SECONDS):
             pass
@@ -99,7 +100,7 @@ def test_a_place_that_an_inner_block_released_is_released_once(cluster, client):
     async def main():
         async with AsyncClient(cluster.endpoints) as client:
             lock = WriteLock(client, "/lock")
-            async with lock, lock as held:
+            async with lock as held, held:
                 await held.release()
             async with lock:
                 return (await client.prefix("/lock")).count
@@ -110,7 +111,7 @@ def test_a_place_that_an_inner_block_released_is_released_once(cluster, client):
 def test_a_task_that_is_cancelled_while_it_waits_leaves_nothing_behind(cluster):
     async def main():
         async with AsyncClient(cluster.endpoints) as client:
-            lock, queue = WriteLock(client, "/lock"), Queue(client, "/queue")
+            lock, queue = WriteLock(client, "/lock", reentrant=False), Queue(client, "/queue")
             async with lock as held:
                 waiting = [asyncio.create_task(lock.acquire()), asyncio.create_task(queue.take())]
                 while len((await client.leases()).ids) < 3 or not (await client.prefix("/queue")).count:

@@ -19,7 +19,8 @@ def client(face):
 
 
 def test_readers_hold_it_together_and_a_writer_alone(face, client):
-    reading, writing = ReadLock(client, "/lock/", wait_seconds=0), WriteLock(client, "/lock", wait_seconds=0)
+    reading = ReadLock(client, "/lock/", wait_seconds=0)
+    writing = WriteLock(client, "/lock", wait_seconds=0, reentrant=False)
     first, second = face.do(reading.acquire), face.do(reading.acquire)
     assert first.key.startswith(b"/lock/read/") and first.token < second.token
     with pytest.raises(HeldByAnother, match=r"^/lock is held by another"):

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import copy
 from functools import partial
 
 import pytest
 
-from kvstore.client import AsyncClient, Client, Compare, NotHeld, Operation, State
+from kvstore.client import AsyncClient, Client, NotHeld, Operation, State
 from kvstore.recipes import Cache, Partitioner, Party, Queue, Registry, Semaphore
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS
@@ -109,28 +108,18 @@ def test_the_loss_and_the_recovery_of_the_cluster_are_logged_and_told(cluster, c
 
 
 @pytest.mark.parametrize("kind", ["lock", "leadership", "slot", "membership", "claim", "registration"])
-def test_is_held_is_never_true_for_what_is_lost_and_never_false(client, kind):
+def test_is_held_guards_a_transaction_and_answers_no_if(client, kind):
     def register(client, _):
         return Registry(client, "/it").register("web", "h:80")
 
     held = HOLDERS.get(kind, register)(client, None)
     guard = held.is_held()
-    with pytest.warns(RuntimeWarning, match="only the cluster decides"):
-        guarded = client.txn().when(*filter(None, [guard]))
-    assert guarded.tree.compares == (guard,) and guarded.commit().succeeded
+    with pytest.raises(TypeError, match=r"remaining\(\) > 0"):
+        bool(guard)
+    assert client.txn().when(guard).commit().succeeded
     client.revoke_lease(*client.leases().ids)
     wait_for(lambda: held.lost.is_set() or held.token > guard.operand)
-    with pytest.raises(NotHeld, match="compare for when"):
-        bool(guard)
     assert not client.txn().when(guard).then(Operation.put("/a", "1")).commit().succeeded
-    copied = copy.deepcopy(guard)
-    assert type(copied) is Compare and copied == guard
-
-
-def test_a_compare_in_an_and_warns_at_the_line_of_the_program():
-    with pytest.warns(RuntimeWarning, match="Pass each one to when") as warned:
-        Compare.exists("/a") and Compare.exists("/b")
-    assert warned[0].filename == __file__
 
 
 def test_a_condition_of_a_cache_is_awaited_or_refused(cluster, client):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore.client import NotHeld
-from kvstore.recipes import Party
+from kvstore.recipes import Barrier, Party
 from tests.harness.waiting import wait_for
 
 
@@ -28,3 +28,19 @@ def test_a_member_learns_that_it_is_none_any_more(face):
     wait_for(member.lost.is_set)
     with pytest.raises(NotHeld):
         face.do(member.release)
+
+
+@pytest.mark.parametrize("below", ["/party/read", "/party/write"])
+def test_a_party_or_barrier_does_not_count_one_below_its_name(face, below):
+    client = face.client()
+    with face.holding(Barrier(client, below)):
+        assert face.do(Party(client, "/party").members) == []
+        assert face.do(Barrier(client, "/party").wait, wait_seconds=0)
+
+
+@pytest.mark.parametrize("name", ["/party", "/party/read"])
+def test_a_party_or_barrier_counts_its_own_members_beside_others(face, name):
+    client = face.client()
+    with face.holding(Barrier(client, name)) as own, face.holding(Barrier(client, name + "/write")):
+        assert [item.key for item in face.do(Party(client, name).members)] == [own.key]
+        assert not face.do(Barrier(client, name).wait, wait_seconds=0)

@@ -1,13 +1,15 @@
-"""A blocking wait ends if an outage takes the hold of a block around it. No other loss ends a wait."""
+"""A wait fails if an outage takes another hold of its caller. No other loss ends a wait."""
 
 from __future__ import annotations
 
-from contextlib import nullcontext, suppress
+import asyncio
+from contextlib import ExitStack, nullcontext, suppress
 
 import pytest
 
-from kvstore.client import Client, NotHeld
-from kvstore.recipes import Jobs, Queue, Schedule, Semaphore
+from kvstore.client import AsyncClient, Client, NotHeld
+from kvstore.client.locks.waits import OuterHolds
+from kvstore.recipes import Barrier, DoubleBarrier, Jobs, Queue, RateLimit, Schedule, Semaphore
 from kvstore.recipes.queue import _Claim
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
@@ -67,8 +69,77 @@ def test_a_wait_in_a_lost_block_fails_and_leaves_no_place(client, kind, outer):
     assert not any(item.lease for item in client.prefix("/inner/"))
 
 
-def test_a_dispatcher_that_has_only_acquired_a_lost_slot_gets_its_job(client):
-    assert error_of_wait(client, "queue", nullcontext(slots(client).acquire())) is None
+@pytest.mark.parametrize("kind", ["queue", "lock"])
+def test_a_wait_fails_if_an_acquired_slot_was_lost(client, kind):
+    error = error_of_wait(client, kind, nullcontext(slots(client).acquire()))
+    assert error is not None and error.key.startswith(b"/outer/")
+    assert not any(item.lease for item in client.prefix("/inner/"))
+
+
+def test_a_dispatcher_outlasts_the_loss_of_a_job_that_it_has_handed_on(client):
+    assert error_of_wait(client, "lock", nullcontext(job(client))) is None
+
+
+def test_a_dispatcher_outlasts_the_loss_of_a_slot_that_a_worker_has_entered(client):
+    with suppress(NotHeld), ExitStack() as worker:
+
+        def enter_and_lapse(slot):
+            worker.enter_context(slot)
+            lapse(slot)
+
+        assert error_of_wait(client, "queue", nullcontext(slots(client).acquire()), enter_and_lapse) is None
+
+
+@pytest.fixture
+def lost_in_each_wait(monkeypatch):
+    """The holds in this list lapse as soon as a wait has begun."""
+    holds, begin = [], OuterHolds.__init__
+
+    def begin_and_lapse(outer, *arguments):
+        begin(outer, *arguments)
+        for held in holds:
+            lapse(held)
+
+    monkeypatch.setattr(OuterHolds, "__init__", begin_and_lapse)
+    return holds
+
+
+OTHER_WAITS = {
+    "barrier": lambda client: Barrier(client, "/inner").wait(),
+    "rate limit": lambda client: RateLimit(client, "/inner", 5).acquire(),
+    "lock": lambda client: client.lock("/inner").acquire(),
+}
+
+
+@pytest.mark.parametrize("kind", OTHER_WAITS)
+@pytest.mark.parametrize("block", [lambda held: held, nullcontext], ids=["entered", "acquired"])
+def test_no_work_begins_behind_a_wait_without_its_slot(client, lost_in_each_wait, kind, block):
+    with pytest.raises(NotHeld, match="during a wait"), block(slots(client).acquire()) as slot:
+        lost_in_each_wait.append(slot)
+        OTHER_WAITS[kind](client)
+
+
+@pytest.mark.parametrize("kind", OTHER_WAITS)
+def test_no_task_begins_work_behind_a_wait_without_its_acquired_slot(cluster, lost_in_each_wait, kind):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            lost_in_each_wait.append(await slots(client).acquire())
+            with pytest.raises(NotHeld, match="during a wait"):
+                await OTHER_WAITS[kind](client)
+
+    asyncio.run(main())
+
+
+def test_no_work_begins_behind_the_end_of_a_round_without_its_slot(client, lost_in_each_wait):
+    slot = slots(client).acquire()
+    with pytest.raises(NotHeld, match="during a wait"), DoubleBarrier(client, "/inner", 1):
+        lost_in_each_wait.append(slot)
+
+
+def test_a_dispatcher_gets_its_next_slot_although_an_earlier_one_was_lost(client, lost_in_each_wait):
+    semaphore = Semaphore(client, "/slots", 2)
+    lost_in_each_wait.append(semaphore.acquire())
+    semaphore.acquire().release()
 
 
 def test_a_slot_that_somebody_deletes_ends_no_wait(client):

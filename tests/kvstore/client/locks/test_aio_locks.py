@@ -46,7 +46,7 @@ async def queued(client: AsyncClient) -> list[bytes]:
 
 def test_nested_blocks_release_the_lock_at_the_end_of_the_outermost(cluster: FakeCluster) -> None:
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
-        lock = client.lock("/lock")
+        lock = client.lock("/lock", reentrant=True)
         for _ in range(2):
             async with lock:
                 async with lock:
@@ -126,11 +126,12 @@ def test_a_lock_from_with_to_its_end(cluster: FakeCluster) -> None:
         await second.release()
         with pytest.raises(NotHeld):
             await second.release()
-        with pytest.deprecated_call():
+        with pytest.raises(NotHeld, match="acquire the lock object again"):
             await second.acquire()
+        third = await other.lock("/lock").acquire()
         with pytest.raises(RuntimeError, match="held already"):
-            await second.acquire()
-        await second.release()
+            await third.acquire()
+        await third.release()
         with pytest.raises(errors.EmptyKey):
             client.lock("")
         async with client.lock("/lock") as lock:

@@ -276,28 +276,33 @@ def test_a_long_list_is_checked_as_its_records_are(wrong) -> None:
             assert whole == outcome(lambda each=each: [*map(decode_key_value, each)])
 
 
+@pytest.mark.parametrize("make", [Client, AsyncClient])
 @pytest.mark.parametrize("method", ["when", "then", "otherwise"])
-def test_a_part_that_is_built_and_dropped_warns_at_the_commit(cluster: FakeCluster, method: str) -> None:
+def test_a_transaction_that_was_extended_is_used_up(cluster: FakeCluster, make: type, method: str) -> None:
     part = Compare.is_absent("/a") if method == "when" else Operation.put("/a", "1")
+    client = make(cluster.endpoints)
+    for txn in client.txn(), client.under("/part").txn().then(Operation.put("/b", "1")):
+        _kept = getattr(txn, method)(part)
+        for use in txn.commit, txn.when, txn.then, txn.otherwise:
+            with pytest.raises(ValueError, match=rf"txn = txn\.{method}.*client\.txn\(\)"):
+                use()
+    asyncio.run(client.close()) if make is AsyncClient else client.close()
+
+
+def test_a_transaction_is_built_in_a_loop_and_committed_twice(cluster: FakeCluster) -> None:
     with Client(cluster.endpoints) as client:
-        txn = client.txn().then(Operation.put("/b", "1"))
-        getattr(txn, method)(part)
-        with pytest.warns(RuntimeWarning, match=rf"txn = txn\.{method}") as warned:
-            assert txn.commit().succeeded and client.get("/a") is None
-        assert [each.filename for each in warned] == [__file__]
-
-        txn = client.txn()
-        getattr(txn, method)(part).then(Operation.get("/c"))
-        txn = txn.then(Operation.put("/b", "1"))
-        with pytest.warns(RuntimeWarning, match=rf"txn = txn\.{method}"):
-            txn.commit()
+        txn = client.txn().when(Compare.is_absent("/frozen"))
+        with pytest.raises(TypeError):
+            txn.then("no operation")  # a refused call uses nothing up
+        for key in "/a", "/b":
+            txn = txn.then(Operation.put(key, "1"))
+        assert txn.commit() and txn.commit()
+        assert [item.version for item in client.prefix("/")] == [2, 2]
 
 
-@pytest.mark.filterwarnings("error")
-def test_a_transaction_that_is_given_up_or_serves_as_a_template_does_not_warn(cluster: FakeCluster) -> None:
-    with Client(cluster.endpoints) as client:
-        client.txn().when(Compare.exists("/a"))
-        template = client.txn().when(Compare.is_absent("/frozen"))
-        for is_wanted in (False, False, True, False, True):
-            txn = template.then(Operation.put("/a", "1"))
-            assert not is_wanted or txn.commit()
+def test_python_cannot_drop_one_of_two_compares() -> None:
+    first, second = Compare.exists("/a"), Compare.exists("/b")
+    for mistake in (lambda: first and second, lambda: first or second, lambda: not first):
+        with pytest.raises(TypeError, match="Pass each one to when"):
+            mistake()
+    assert first != second and first in [second, Compare.exists("/a")] and len({first, second}) == 2
