@@ -12,6 +12,7 @@ import time
 import pytest
 
 from kvstore.client import AsyncClient, Client, RevisionWentBack
+from kvstore.client.steps import Sleep
 from kvstore.recipes import Jobs, Schedule
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
@@ -230,24 +231,53 @@ def test_a_coroutine_that_nobody_awaits_is_no_success(cluster, jobs, caplog):
     assert "AsyncClient" in jobs.get("job").last.error and "event=run_failed" in caplog.text
 
 
-def test_two_functions_under_one_name_are_warned_of(face, caplog):
-    def one():
-        pass
+def one():
+    pass
 
-    def other():
-        pass
 
-    client = face.client()
-    harmless = [(client, "job", one), (face.client(), "job", one), (client.under("/shop"), "job", other)]
-    schedules = []
-    for each, name, function in harmless:
-        schedules.append(Schedule(each, name, "@weekly"))
-        face.do(schedules[-1].start, function)
-    assert "job_name_shared" not in caplog.text
-    schedules.append(Schedule(face.client(), "job", "@weekly"))
-    face.do(schedules[-1].start, other)
-    assert "job_name_shared" in caplog.text
-    assert all(face.do(schedule.stop) for schedule in schedules)
+def other():
+    pass
+
+
+def test_a_second_function_for_one_job_is_refused(face):
+    first, second = (Schedule(face.client(), "job", "@weekly") for _ in range(2))
+    face.do(first.start, one)
+    for start in (second.start, second):
+        with pytest.raises(ValueError, match=r"runs \S*one already"):
+            face.do(start, other)
+    assert face.do(first.stop)
+
+
+def test_a_second_function_is_refused_while_the_first_one_starts(face):
+    first, second = (Schedule(face.client(), "job", "@weekly") for _ in range(2))
+    is_asking, may_go_on, claim = threading.Event(), threading.Event(), first._claim
+
+    def slow_claim(*arguments):
+        is_asking.set()
+        while not may_go_on.is_set():
+            yield Sleep(0.001)
+        return (yield from claim(*arguments))
+
+    first._claim = slow_claim
+    starting = face.begin(first.start, one)
+    assert is_asking.wait(WAIT_SECONDS)
+    with pytest.raises(ValueError, match="already"):
+        face.do(second.start, other)
+    may_go_on.set()
+    starting.result(WAIT_SECONDS)
+    assert face.do(first.stop)
+
+
+def test_a_job_has_many_workers_of_one_function_and_another_after_their_end(face):
+    client, closed = face.client(), face.client()
+    face.do(Schedule(closed, "job", "@weekly").start, other)
+    face.do(closed.close)
+    together = [(client, one), (face.client(), one), (client.under("/shop"), other)]
+    for workers in together, [(client, other)]:
+        schedules = [Schedule(each, "job", "@weekly") for each, _ in workers]
+        for schedule, (_, function) in zip(schedules, workers, strict=True):
+            face.do(schedule.start, function)
+        assert all(face.do(schedule.stop) for schedule in schedules)
 
 
 @pytest.mark.parametrize(("when", "is_doubtful"), [("*/90 * * * *", True), (7 * 86400, True), (86400, False)])
