@@ -1,7 +1,7 @@
 """The size that all clients of a recipe have to agree on: of a semaphore, a double barrier or a partitioner.
 
-May know: the keys of contenders. Each has the value `size=NUMBER`. Clients of version 0.2 store no value, and
-their size cannot be checked.
+May know: the keys of contenders. Each has the value `size=NUMBER`. A key without it, such as that of a
+lock, names no size that could be checked.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 May know: steps, leases, and the keys and state of a job. Deleting the run's key would let the next run begin
 while this one still works. So the key is handed to another lease first. Its worker takes that for the loss of
-its claim and ends the work, while all others still see a run. Workers of version 0.3 do both, too.
+its claim and ends the work, while all others still see a run.
 """
 
 from __future__ import annotations
