@@ -328,8 +328,8 @@ class Client(Requester, SharedMethods):
         loss before that: `on_lost` is called by a thread of the client, and must not block. Outside
         the store, only the lock's token protects anything.
 
-        Give `reentrant` to an object that is used more than once. With False, each block or acquire() waits,
-        as with threading.Lock. With True, the holder's thread or task may enter again in the same context.
+        Threads that share the object exclude each other. The holder's own thread or task gets RuntimeError
+        if it enters again. With `reentrant=True` it nests, and with False it waits, as with threading.Lock.
         """
         from kvstore.client.blocking.locks import Lock
 
