@@ -247,9 +247,8 @@ class Run(Held[Face]):
             try:
                 await self._client.lowlevel.run(self._record_block(error))
             except BaseException as raised:
-                await self._held.__aexit__(
-                    type(raised)
-                )  # raises NotHeld if the lost claim has cancelled that
+                # This raises NotHeld if the lost claim has cancelled the record.
+                await self._held.__aexit__(type(raised))
                 raise
             with suppress(NotHeld) if self._is_over else nullcontext():
                 await self._held.__aexit__(kind)
