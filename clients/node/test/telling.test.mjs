@@ -85,10 +85,12 @@ for (const [isBusy, op] of [true, false].flatMap((isBusy) => ["lock", "changes"]
       grant_lease: () => ({ lease: 2, ttl: 600 }),
       put: () => ({ revision: 2 }),
       list: () => ({ items }),
-      lock: ({ token }) => (token ? wait() : { ...refusal("lock_pending"), token: 2 }),
+      lock: ({ token }) => {
+        if (!token) return { ...refusal("lock_pending"), token: 2 };
+        return op === "lock" ? wait() : refusal("too_large");
+      },
       changes: wait,
     });
-    if (op === "changes") node.status.release = "1.1.0";
     const hasWaited = () => node.got(op).some((request) => request.wait);
     const client = await clientOf(t, node);
     // The time must last for the steps before the wait, however slow the machine is.
