@@ -17,7 +17,9 @@ def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.Assent
         return links.unreachable(*links.configured)
     if links.first_ready() is None:
         if any(link.state is LinkState.READY for link in links.all):
-            return errors.NotMember("every node that answers is fenced, was removed, or waits to be added")
+            return errors.NotMember(
+                "every node that answers is fenced, was removed, waits to be added, or has no data yet"
+            )
         return links.rejection or links.unreachable(*links.configured)
     if links.for_kind(kind) is None:
         if links.mismatch is not None and links.leader_term == 0:

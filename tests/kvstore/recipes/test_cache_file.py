@@ -255,9 +255,11 @@ def test_a_running_cache_keeps_its_last_state_when_the_store_is_replaced(file, m
     monkeypatch.setattr(OffLoop, "wait", on_loop)
     with new_world(1) as world:
         writer, program = world.program(), world.program()
+        writer.do(writer.client.put, "/other", "")
+        older = world.copy_of_disk()
         revision = writer.do(writer.client.put, "/app/a", "old").revision
         cache = program.do(Cache(program.client, "/app", file=file).start)
-        world.replace_node(None, hidden_from=[program])
+        world.replace_node(older, hidden_from=[program])
         writer = world.program()
         writer.do(writer.client.put, "/app/a", "new")
         world.show_node([program])

@@ -14,7 +14,7 @@ import pytest
 from pydantic import BaseModel, Field, field_validator
 
 from kvstore.client import Operation
-from kvstore.client.errors import RevisionWentBack
+from kvstore.client.errors import ClusterMismatch, RevisionWentBack
 from kvstore.client.ops.paging import Pager
 from kvstore.recipes import Cache, Settings, cache_proof
 from kvstore.recipes.background_steps import OffLoop
@@ -52,6 +52,7 @@ class Store:
         self.keys, self.states, self.revision, self.saved = {}, [{}], 0, None
         self.writer = world.program()
         self.revision = self.writer.do(self.writer.client.put, "/other", "").revision
+        self.empty = world.copy_of_disk()
 
     def change(self):
         rng, operations = self.world.rng, []
@@ -77,9 +78,9 @@ class Store:
         self.world.restart_node(self.world.any_seconds(0.1, 8))
 
     def replace(self):
-        """It comes back empty or as an older copy, and is written to until it has passed its old revision."""
+        """It comes back as an older copy, and is written to until it has passed its old revision."""
         world, reached = self.world, self.revision
-        disk, self.keys = self.saved if self.saved and world.rng.random() < 0.6 else (None, {})
+        disk, self.keys = self.saved if self.saved and world.rng.random() < 0.6 else (self.empty, {})
         hidden = [each for each in world.programs if world.rng.random() < 0.7]
         world.replace_node(disk, hidden_from=hidden)
         self.writer, self.saved = world.program(), None
@@ -204,8 +205,11 @@ def test_an_outage_costs_a_proof_and_no_second_read(world, is_busy, caplog, monk
 
 
 def test_a_store_that_is_filled_again_in_the_same_order_is_noticed_at_once(world, caplog):
+    writer = world.program()
+    writer.do(writer.client.put, "/other", "")
+    empty = world.copy_of_disk()
     _, program, cache = following(world, 5)
-    world.replace_node(None, hidden_from=[program])
+    world.replace_node(empty, hidden_from=[program])
     writer = world.program()
     for number in range(5):
         writer.do(writer.client.put, f"/it/{number}", "old" if number else "new")
@@ -213,6 +217,14 @@ def test_a_store_that_is_filled_again_in_the_same_order_is_noticed_at_once(world
     world.run(1)
     assert program.do(cache.catch_up) and cache["0"] == b"new"
     assert caplog.text.count("event=cache_read_again") == 1
+
+
+def test_reading_raises_after_a_wipe(world):
+    *_, cache = following(world, 5)
+    world.replace_node(None)
+    world.run(SETTLING_SECONDS)
+    with pytest.raises(ClusterMismatch, match="restart the program"):
+        cache.get("0")
 
 
 def test_a_start_blames_the_change_that_ended_the_last_valid_state(world, caplog):
