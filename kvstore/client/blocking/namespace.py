@@ -29,6 +29,9 @@ class ClientOfPart(Client):
         self._part = Part(path)
         self._unchecked = bare_name(path)  # empty once the path is known not to be ambiguous
 
+    def __del__(self) -> None:
+        """Leaves the sockets to the underlying client."""
+
     def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A copy has its own connection, just like a copy of the underlying client."""
         path = self._part.path[1:] if self._unchecked else self._part.path
