@@ -75,8 +75,8 @@ class AsyncClient(AsyncRequester):
     """A client of one cluster, for one event loop at a time. In a forked child it has its own connection.
 
     The arguments are those of `Client`. Most methods return a future to be awaited. It ends within
-    `timeout_seconds`, with a result or with an `AssentError`. Cancelling a future gives up the
-    wait, not the request.
+    `timeout_seconds`, with a result or with an `AssentError`. Cancelling a write gives it up, and the
+    client's next read shows whether it was applied. Use `asyncio.shield()` for one that should go on.
     """
 
     def __init__(
@@ -107,11 +107,10 @@ class AsyncClient(AsyncRequester):
             type(self),
             timeout_seconds=self._timeout_seconds,
             max_outstanding=self._max_outstanding,
+            reads=self._reads,
+            name=self._name,
             **keys_of_copy(self._keys),
-            **({} if self._reads == "leader" else {"reads": self._reads}),  # a subclass may not know it
         )
-        if self._name is not None:  # a subclass written for an earlier version takes no name
-            make = partial(make, name=self._name)
         return make, (self._engine.core.links.configured,)
 
     async def __aenter__(self) -> Self:
@@ -137,7 +136,9 @@ class AsyncClient(AsyncRequester):
         if not message:
             return self._ask(call, timeout_seconds)
         begun = self._ask(noted(call, message), timeout_seconds)  # now, so that writes stay in their order
-        return self._carry_out(noted_steps(call, message, begun), timeout_seconds)
+        writing = self._carry_out(noted_steps(call, message, begun), timeout_seconds)
+        writing.add_done_callback(lambda _: begun.cancel())  # the task may be cancelled before it awaits that
+        return writing
 
     def _carry_out(self, steps: Steps[Result], timeout_seconds: Seconds | None) -> asyncio.Future[Result]:
         return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 from kvstore.client.aio.client import AsyncClient
@@ -60,7 +59,8 @@ class AsyncClientOfPart(AsyncClient):
         call = self._part.whole(call)
         if not self._unchecked or not has_keys(call):
             return self._whole._ask(call, timeout_seconds)
-        future = self._check_path(consistency_of(call), timeout_seconds).get_loop().create_future()
+        loop = self._check_path(consistency_of(call), timeout_seconds).get_loop()
+        future = self._whole._future_of(call, loop)
         self._waiting.append((call, timeout_seconds, future))
         return future
 
@@ -80,8 +80,15 @@ class AsyncClientOfPart(AsyncClient):
         if not checking.cancelled() and checking.exception() is None:
             self._unchecked = b""
         for call, timeout_seconds, future in waiting:
-            answer = checking if self._unchecked else self._whole._ask(call, timeout_seconds)
-            answer.add_done_callback(partial(_pass_on, future))
+            if future.cancelled():
+                continue
+            try:
+                checking.result()
+                self._whole._submit(call, timeout_seconds)
+            except asyncio.CancelledError:
+                future.cancel()
+            except Exception as error:
+                future.set_exception(error)
 
     def _follow(self, watch: Watch, timeout_seconds: Seconds | None, *functions: Any) -> AsyncWatch:
         watch.move_to(self._part)
@@ -89,12 +96,3 @@ class AsyncClientOfPart(AsyncClient):
         if self._unchecked:
             following._check = lambda: asyncio.shield(self._check_path("linearizable", timeout_seconds))
         return following
-
-
-def _pass_on(future: asyncio.Future[Any], answer: asyncio.Future[Any]) -> None:
-    if answer.cancelled():
-        future.cancel()
-    elif (error := answer.exception()) is not None and not future.done():
-        future.set_exception(error)
-    elif not future.done():
-        future.set_result(answer.result())

@@ -100,11 +100,10 @@ class Client(Requester, SharedMethods):
             type(self),
             timeout_seconds=self._timeout_seconds,
             max_outstanding=self._max_outstanding,
+            reads=self._reads,
+            name=self._name,
             **keys_of_copy(self._keys),
-            **({} if self._reads == "leader" else {"reads": self._reads}),  # a subclass may not know it
         )
-        if self._name is not None:  # a subclass written for an earlier version takes no name
-            make = partial(make, name=self._name)
         return make, (self._engine.core.links.configured,)
 
     def __enter__(self) -> Self:

@@ -73,6 +73,42 @@ def test_the_same_holds_with_asyncio(cluster):
     assert cluster.applied(b"/order") == 0
 
 
+@pytest.mark.parametrize("path", ["", "/app", "app"])
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_a_cancelled_write_is_never_applied_behind_a_read(cluster, path, is_awaited):
+    async def main():
+        async with AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as whole:
+            await whole.put("/first", "")
+            client, node = whole.under(path) if path else whole, cluster.nodes["n1"]
+            lose_writes(cluster)
+            put = client.put("/order", "", message="paid" if is_awaited else "")
+            while len(node.plan) == 100:
+                await asyncio.sleep(0.001)
+            arrive = held_up(cluster)
+            put.cancel()
+            if is_awaited:
+                await asyncio.wait([put])
+            assert await client.get("/order") is None
+            arrive()
+            assert await client.get("/order") is None
+
+    cluster.tell_time(1.8e9)  # for messages
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("path", ["/app", "app"])
+def test_a_cancelled_write_does_not_leave_and_a_shielded_one_goes_on(cluster, path):
+    async def main():
+        async with AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as whole:
+            client = whole.under(path)
+            client.put("/cancelled", "").cancel()
+            asyncio.shield(put := client.put("/shielded", "")).cancel()
+            await put
+            assert [item.key for item in await client.prefix("/")] == [b"/shielded"]
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("refusal", [protocol.OVERLOADED, protocol.BAD_FRAME, Plan.LOSE])
 def test_a_client_that_cannot_write_still_reads_and_warns(cluster, client, refusal, caplog, monkeypatch):
     monkeypatch.setattr(settling, "MAX_WAIT_SECONDS", 0.05)

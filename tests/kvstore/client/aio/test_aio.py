@@ -89,7 +89,7 @@ def test_a_cancelled_call_leaves_the_connection_usable(cluster: FakeCluster) -> 
         cluster.unmute("n1")
         results = await asyncio.gather(*asked, return_exceptions=True)
         assert [isinstance(result, PutResult) for result in results] == [True, False] * 10
-        assert (await client.prefix("/", count_only=True)).count == 21  # the wait was cancelled, not the put
+        assert (await client.prefix("/", count_only=True)).count == 21  # all had left before
         assert client._engine.core.outstanding == 0
         assert client.counters["connections_lost"] == 0
 
