@@ -103,7 +103,7 @@ def test_a_text_that_is_no_duration_is_refused_by_its_name(cluster):
 
 def test_results_can_be_iterated_and_objects_say_what_they_are(cluster):
     with Client(cluster.endpoints[0]) as client:
-        assert client.prefix("/app/") and list(client.prefix("/app/")) == []
+        assert not client.prefix("/app/") and list(client.prefix("/app/")) == []
         client.put("/app/a", "1")
         assert [item.value for item in client.prefix("/app/")] == [b"1"]
         assert repr(client) == f"<Client {cluster.endpoints[0]} connected>"

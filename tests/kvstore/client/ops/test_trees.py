@@ -25,6 +25,17 @@ def fill(client: Client, *keys: str) -> None:
         client.put(key, "v" + key)
 
 
+def test_a_result_without_keys_is_false(cluster: FakeCluster) -> None:
+    with Client(cluster.endpoints) as client:
+        assert not any([client.prefix("/a"), client.prefix("/a", count_only=True), client.children("/a")])
+
+
+def test_a_result_that_has_found_or_counted_a_key_is_true(cluster: FakeCluster) -> None:
+    with Client(cluster.endpoints) as client:
+        fill(client, "/a/b")
+        assert all([client.prefix("/a"), client.prefix("/a", count_only=True), client.children("/a")])
+
+
 def test_children_of_a_path(cluster: FakeCluster) -> None:
     with Client(cluster.endpoints) as client:
         fill(client, "/a", "/a/b", "/a/b/c", "/a/d/e", "/ab")
