@@ -220,7 +220,8 @@ async def _revision_of(invocation: Invocation, other: ClusterMismatch) -> int:
     with suppress(AssentError):
         async with invocation.async_client() as client:
             revision: int = (await client.lowlevel.ask(revision_call(), None)).revision
-            if client.lowlevel.links.cluster_id == other.found_cluster_id:
+            links = client.lowlevel.links
+            if other.found_cluster_id in (links.cluster_id, links.cluster_name):
                 return revision
     return 0
 
