@@ -109,6 +109,23 @@ def test_a_proxy_that_outlives_its_cluster_serves_the_restored_one_unless_that_i
             proxy.kill()
 
 
+def test_a_proxy_ends_if_its_cluster_was_wiped(tmp_path):
+    (port,) = free_ports(1)
+    with ProcessCluster(tmp_path, size=1) as cluster:
+        words = ["etcd", f"--listen=127.0.0.1:{port}", f"--endpoints={cluster.endpoints[0]}"]
+        with subprocess.Popen([sys.executable, "-m", "kvstore.cli", *words], stderr=subprocess.PIPE) as proxy:
+            try:
+                for _ in range(5):
+                    wait_for(partial(put_once, f"http://127.0.0.1:{port}", b"b", b"1", 5.0))
+                cluster.stop()
+                shutil.rmtree(cluster.data_directory("n1"))
+                cluster.start("n1")
+                said = proxy.communicate(timeout=WAIT_SECONDS)[1].decode()
+                assert proxy.returncode != exit_codes.OK and "which clients have seen" in said
+            finally:
+                proxy.kill()
+
+
 def test_a_proxy_ends_if_a_second_fixed_raise_keeps_the_id_and_lowers_the_revision(tmp_path):
     (port,) = free_ports(1)
     file, cluster = tmp_path / "file", ProcessCluster(tmp_path, size=1)
