@@ -33,7 +33,6 @@ from kvstore.client.errors import (
     SnapshotBroken,
     SnapshotDamaged,
     SnapshotOfLaterVersion,
-    UsersUnsupported,
 )
 from kvstore.client.results import (
     Alarm,
@@ -274,7 +273,6 @@ __all__ = [
     "UserLoad",
     "UserNotFound",
     "Users",
-    "UsersUnsupported",
     "ValueProvided",
     "Watch",
     "WatchBatch",
