@@ -1,14 +1,12 @@
 """An entry of Celery's `beat_schedule` as a job of Assent: translated as a whole, or refused.
 
 May know: Celery's schedules, timetables and the paths of jobs; no client.
-So an entry keeps the path that it had there, and the stored schedule, too, unless that was wrong.
+The path and the schedule of an entry are stored, so their forms must not change.
 """
 
 from __future__ import annotations
 
 import hashlib
-import re
-from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -21,22 +19,8 @@ from kvstore.recipes.schedules.timetable import DAY_SECONDS, MAX_SECONDS, Timeta
 
 _CLOSE: Final = timedelta(seconds=30)  # two readings of the time that are this close count as equal
 _RULES: Final = "is_due", "remaining_estimate", "remaining_delta", "_delta_to_next"
-_ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+(?=>)")
 _INTERVAL: Final = "run_every", "relative"
 _CRONTAB: Final = "minute", "hour", "day_of_week", "day_of_month", "month_of_year"
-
-
-def without_addresses(name: object, taken: Iterable[str]) -> str:
-    """Returns an entry's name as all beats know it.
-
-    Celery names an entry after its arguments, whose text may have an address in this process's memory.
-    Entries that differ only by those are told apart by their order.
-    """
-    title, count = _ADDRESS.subn("", str(name))
-    others = set(taken) if count else ()
-    while title in others:
-        title += "+"
-    return title
 
 
 def part_of(name: object, path: bytes) -> bytes:
@@ -77,6 +61,8 @@ def options_of(entry: Any, scheduler: Any) -> dict[str, Any]:
 def doubts_about(entry: Any, app: Any) -> list[str]:
     """Returns where the beats depart from Celery's own scheduler, for an entry that they can send."""
     doubts, when = [], entry.schedule
+    if " at 0x" in str(entry.name):
+        doubts.append("its name holds an address in memory, so each beat sends it: give it a `name`")
     if dict(app.conf.beat_schedule.get(entry.name, ())).get("last_run_at"):
         doubts.append("`last_run_at` has no effect, because the cluster knows when an entry was sent")
     if isinstance(when, schedules.crontab):

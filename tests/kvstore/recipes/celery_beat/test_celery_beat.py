@@ -136,16 +136,6 @@ def test_a_stopped_beat_sends_the_task_that_it_has_claimed_unless_that_hangs(bea
     assert len(two.sent) == int(not hangs) and signal.getsignal(signal.SIGINT) is signal.default_int_handler
 
 
-def test_beats_share_the_job_of_an_entry_whose_name_has_an_address_in_memory(beats):
-    for addresses in (("0x7f01", "0x7f02"), ("0x7fa1", "0x7fa2")):  # two processes, with two entries each
-        two = beats({f"report(<Shop object at {each}>)": REPORT["report"] for each in addresses})
-        two.tick()
-    assert [job.name.rpartition("/")[2] for job in two.jobs.list()] == [
-        "report(<Shop object>)",
-        "report(<Shop object>)+",
-    ]
-
-
 def test_a_beat_outlasts_an_outage(beats, cluster, monkeypatch, caplog):
     monkeypatch.setattr(celery_beat, "Client", lambda endpoints, keys: Client(endpoints, timeout_seconds=0.2))
     two = beats({"report": {"task": "report", "schedule": 0.1}})
@@ -316,7 +306,7 @@ def test_a_departure_from_celery_is_logged(beats, caplog):
         f"a({object()})": {"task": "a", "schedule": 10**8},
     }
     beats(entries | REPORT).tick()
-    assert all(each in caplog.text for each in ("clock of Asia/Tokyo", "last_run_at"))
+    assert all(each in caplog.text for each in ("clock of Asia/Tokyo", "last_run_at", "address in memory"))
     assert "'report'" not in caplog.text
 
 
