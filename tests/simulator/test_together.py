@@ -96,10 +96,14 @@ def a_quota_that_nothing_exceeds(patch: pytest.MonkeyPatch) -> None:
 
 
 def the_newest_session_makes_room(patch: pytest.MonkeyPatch) -> None:
-    def evict(sessions: Sessions) -> None:
-        sessions.close(next(reversed(sessions._sessions)))
+    make_room, close = Sessions._make_room, Sessions.close
 
-    patch.setattr(Sessions, "_evict", evict)
+    def with_the_newest(sessions: Sessions, *arguments: Any, **options: Any) -> bool:
+        with patch.context() as meanwhile:
+            meanwhile.setattr(Sessions, "close", lambda it, _: close(it, next(reversed(it._sessions))))
+            return make_room(sessions, *arguments, **options)
+
+    patch.setattr(Sessions, "_make_room", with_the_newest)
 
 
 def neighbours_of_a_tree(patch: pytest.MonkeyPatch) -> None:
