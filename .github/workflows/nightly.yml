@@ -1,5 +1,5 @@
-# The campaigns. Those that judge a speed, such as `slow` and `crowd`, are not here, because a shared runner
-# has no steady one.
+# The tests that .ci/run leaves out, and the campaigns. Campaigns that judge a speed, such as `slow` and `crowd`,
+# are not here, because a shared runner has no steady one.
 # Nor are the campaigns `move`, `engines` and `guest`. They take etcd, Docker, systemd and a kernel from the
 # machine's mirror of Debian, and a runner has none.
 name: Nightly
@@ -35,7 +35,6 @@ jobs:
           - make campaign NAME=chaos MINUTES=20
           - make campaign NAME=chaos MINUTES=20 CLUSTER=1
           - make campaign NAME=zeromq
-          - make campaign NAME=upgrades
           - make campaign NAME=endurance
           - make campaign NAME=disasters
           - make campaign NAME=s3
@@ -54,6 +53,8 @@ jobs:
           - make dist
           - sudo env "PATH=$PATH" make campaign NAME=chart PYTHON="$PYTHON"
         include:
+          - command: make full
+            packages: prometheus
           # This shows early what the next `make constraints` will break, and what a new installation gets.
           # The order is random, because each test must pass in any.
           - command: make test full CONSTRAINTS= PYTEST_ADDOPTS=--random-order

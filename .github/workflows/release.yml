@@ -12,6 +12,19 @@ jobs:
   checks:
     uses: ./.github/workflows/checks.yml
 
+  # The checks leave out the tests marked `nightly`.
+  full:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - name: Install promtool, which tries the alert rules
+        run: sudo apt-get update && sudo apt-get install --yes prometheus
+      - run: make full
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -42,7 +55,7 @@ jobs:
 
   # The two jobs that may publish run no code of the repository.
   image-and-chart:
-    needs: [checks, build]
+    needs: [checks, full, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release

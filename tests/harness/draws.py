@@ -1,4 +1,4 @@
-"""Divides the draws of a costly random test between `make test` and `make full`."""
+"""Divides the draws of a costly random test between `.ci/run` and `make full`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 
 
 def draws(seeds: Sequence[object]) -> list[object]:
-    """Parameters of which `make test` runs the first quarter, and `make full` the rest."""
+    """Parameters of which `.ci/run` has the first quarter, and only `make full` the rest."""
     quick = ceil(len(seeds) / 4)
-    return [*seeds[:quick], *(pytest.param(seed, marks=pytest.mark.full) for seed in seeds[quick:])]
+    later = pytest.mark.full, pytest.mark.nightly
+    return [*seeds[:quick], *(pytest.param(seed, marks=later) for seed in seeds[quick:])]

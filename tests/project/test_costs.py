@@ -7,9 +7,8 @@ import sys
 
 import pytest
 
-from tests import durations
 from tests.project.tree import ROOT
-from tests.selection import COSTLY
+from tests.selection import COSTLY, NIGHTLY
 
 pytestmark = pytest.mark.full
 
@@ -56,23 +55,46 @@ def test_a_stale_name_in_the_list_does_no_harm(tmp_path):
     assert said.startswith("tests/test_a.py::test_busy\n\n") and "1/6 tests" in said
 
 
-def test_the_busy_and_the_waiting_files_are_all_files_and_the_longest_come_first(tmp_path):
+def test_the_narrowest_name_in_the_nightly_list_decides(tmp_path):
+    suite = """
+import pytest
+def test_quick(): pass
+def test_named(): pass
+@pytest.mark.full
+def test_slow(): pass
+@pytest.mark.full
+def test_kept(): pass
+@pytest.mark.full
+@pytest.mark.parametrize("seed", (7, 8))
+@pytest.mark.parametrize("shape", "ab")
+def test_drawn(shape, seed): pass
+"""
     (tmp_path / "tests").mkdir()
-    for name in "long", "new", "sleepy":
-        (tmp_path / f"tests/test_{name}.py").write_text("def test_it(): pass")
-    recorded = {"a": "5 4", "long": "9 8", "sleepy": "20 1", "gone": "7 7"}
-    lines = (f"{seconds} tests/test_{name}.py\n" for name, seconds in recorded.items())
-    (tmp_path / durations.SECONDS).write_text("".join(lines))
+    (tmp_path / NIGHTLY).write_text(
+        "# a comment\n\n!test_a.py::test_kept\ntest_a.py\ntest_a.py::test_named  # and another\n"
+        "test_a.py::test_drawn[1:]\n!test_a.py::test_drawn\n!test_a.py::test_drawn[b-8]\n"
+    )
+    said = run(tmp_path, suite, "--collect-only", "-m", "not nightly")
+    staying = re.findall(r"^tests/test_a.py::test_(.+)", said, re.MULTILINE)
+    assert staying == ["quick", "kept", "drawn[a-7]", "drawn[b-8]"]
 
-    def ran(*options):
-        suite = "import time\ndef test_it(): time.sleep(0.3)"
-        said = run(tmp_path, suite, "-p", "xdist", "-p", "tests.durations", "-n", "1", "-vv", *options)
-        assert "LoadFileScheduling" in said
-        return re.findall(r"PASSED tests/test_(\w+)", said)
 
-    assert ran("--files=waiting") == ["sleepy"]
-    assert ran("--files=busy", "--record-seconds") == ["new", "long", "a"]
-    record = durations.read(tmp_path)
-    assert record.keys() == {f"tests/test_{name}.py" for name in ("a", "long", "new", "sleepy")}
-    assert record["tests/test_sleepy.py"] == (20, 1)
-    assert record["tests/test_a.py"][0] >= 0.3 > record["tests/test_a.py"][1]
+def test_workers_begin_with_the_listed_files_and_end_with_the_quick_ones(tmp_path):
+    (tmp_path / "tests").mkdir()
+    for name in "b", "c", "d":
+        (tmp_path / f"tests/test_{name}.py").write_text(
+            "import pytest\n@pytest.mark.full\ndef test_it(): pass"
+        )
+    (tmp_path / NIGHTLY).write_text("!test_d.py\ntest_c.py::test_it\n")
+    options = "-p", "xdist", "-n", "1", "--dist=loadfile", "--no-loadscope-reorder", "-vv"
+    said = run(tmp_path, "def test_one(): pass\ndef test_two(): pass", *options)
+    assert re.findall(r"PASSED tests/test_(\w+)", said) == ["d", "c", "b", "a", "a"]
+
+
+def test_the_processor_time_of_a_test_counts_for_the_first_kind_that_fits(tmp_path):
+    (tmp_path / "tests/cluster").mkdir(parents=True)
+    (tmp_path / "tests/cluster/test_rolling_upgrade.py").write_text(SUITE)
+    said = run(tmp_path, "def test_it(): pass", "--budgets")
+    spent = {kind: int(seconds) for seconds, kind in re.findall(r"^ *(\d+) of +\d+ (.+)", said, re.MULTILINE)}
+    assert spent["in all"] >= spent["old releases"] >= 1 > spent["other real clusters"]
+    assert "7 passed" in said

@@ -12,7 +12,9 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.project.suite import known_test_ids
 from tests.project.tree import ROOT, source, text_files
+from tests.selection import NIGHTLY, read_nightly
 
 MAKEFILE = source(Path("Makefile")) + source(Path("tests/campaigns/rules.mk"))
 TARGETS = set(re.findall(r"^([a-z][\w-]*):", MAKEFILE, re.MULTILINE))
@@ -88,6 +90,19 @@ def test_only_jobs_that_publish_may_write_and_they_run_no_code_of_the_repository
 def test_the_quick_tests_run_on_each_python_that_the_package_names() -> None:
     job = yaml.safe_load(source(Path(".github/workflows/checks.yml")))["jobs"]["test"]
     assert job["strategy"]["matrix"]["python"] == re.findall(r"Python :: (3\.\d+)", source(Path("setup.cfg")))
+
+
+def test_the_nightly_list_names_tests_that_exist_and_no_example_of_the_manual() -> None:
+    listed = read_nightly(ROOT)
+    assert {name.partition("[")[0] for name in listed} - known_test_ids() == set(), f"correct {NIGHTLY}"
+    assert [name for name in listed if listed[name] and name.startswith("tests/docs/")] == []
+
+
+def test_the_tests_that_changes_leave_out_run_each_night_and_before_a_release() -> None:
+    night = yaml.safe_load(source(Path(".github/workflows/nightly.yml")))["jobs"]["long"]
+    assert "make full" in [each["command"] for each in night["strategy"]["matrix"]["include"]]
+    release = yaml.safe_load(source(Path(".github/workflows/release.yml")))["jobs"]
+    assert {"run": "make full"} in release["full"]["steps"] and "full" in release["image-and-chart"]["needs"]
 
 
 @pytest.mark.parametrize(("failing", "code"), [("simulator", 2), ("lab", 2), ("nothing", 0)])

@@ -22,7 +22,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests import durations
 from tests.campaigns.windows.rig import PIP, Rig, bridge_zeromq_js, fetch, on_windows, run
 from tests.node import package
 from tests.project.tree import PACKAGES, ROOT
@@ -78,9 +77,7 @@ def batches(rig: Rig, part: str, is_first: bool) -> list[list[str]]:
         )
         names = ("clients", "command", "refusals") if is_first else ("clients",)
         return [[*options, f"tests/campaigns/windows/jobs_{name}.py"] for name in names]
-    seconds = durations.read(ROOT)
     files = [path.relative_to(ROOT).as_posix() for pattern in UNITS for path in sorted(ROOT.glob(pattern))]
-    files.sort(key=lambda name: seconds.get(name, (0, 0))[1], reverse=True)
     chosen = "not posix and not linux" + ("" if is_first else " and not full")
     count = BATCHES if is_first else BATCHES // 2
     return [["-m", chosen, *files[first::count]] for first in range(count)]
