@@ -236,7 +236,7 @@ def _record(record: Sequence[Any]) -> list[Any]:
 def _event(fields: Sequence[Any]) -> Event:
     kind, key, value, *numbers, previous = fields
     before = None if previous is None else KeyValue._make(_record(previous))
-    return Event._make([kind, key.encode("latin-1"), value.encode("latin-1"), *numbers, before])
+    return Event(kind, key.encode("latin-1"), value.encode("latin-1"), *numbers, before)
 
 
 def outcomes(calls: Iterable[Call]) -> Counter[str]:
