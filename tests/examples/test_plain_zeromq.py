@@ -25,7 +25,6 @@ from tests.harness.process_cluster import ProcessCluster
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 
 OK = {"ok": True, "revision": 2}
-STATUS = OK | {"cluster": "c", "node": "n1", "release": "1.2.0"}
 PLACE = {"key": "/l/7", "token": 2}
 
 
@@ -54,7 +53,7 @@ class Script:
     def __init__(self, plain, socket, pool):
         self.socket, self.start, self.time = socket, pool.submit, 1.0
         plain.NODES, plain.now, plain.PAUSE_SECONDS = [socket.last_endpoint.decode()], lambda: self.time, 0
-        self.plain, plain.own_cluster = plain, "c"
+        self.plain = plain
 
     def take(self, op, **fields):
         """Checks the next request, and returns its connection."""
@@ -89,7 +88,7 @@ class Script:
         return call
 
     def answer_grant(self):
-        self.answer("status", STATUS)
+        self.answer("status", OK | {"cluster": "c"})
         self.answer("open_session", OK | {"session": "first"})
         self.answer("grant_lease", OK | {"lease": 7, "ttl": 10}, cluster="c")
 
@@ -122,32 +121,6 @@ def test_a_write_without_doubt_moves_to_a_new_session(node):
     node.answer("put", error("session_expired"))
     node.answer("open_session", OK | {"session": "second"})
     node.answer("put", OK, session="second", sequence=1)
-    assert call.result(WAIT_SECONDS) == OK
-
-
-def test_a_node_before_1_2_is_refused(plain, node):
-    plain.own_cluster = ""
-    call = node.start(plain.request, "get", key="/a")
-    node.answer("status", STATUS | {"release": "1.1.0"})
-    message = "n1 runs release 1.1.0, and this client needs 1.2: upgrade the nodes first"
-    assert call.exception(WAIT_SECONDS).args == ("node_too_old", message)
-
-
-def test_another_cluster_at_half_of_the_addresses_is_passed_over(plain, node):
-    plain.NODES.append(f"tcp://127.0.0.1:{free_ports(1)[0]}")
-    call = node.start(plain.request, "get", 5.0, key="/a")
-    node.answer("get", error("wrong_cluster"), cluster="c")
-    while not (node.socket.poll(10) or call.done()):
-        node.time = min(node.time + 0.1, 4.0)
-    node.answer("get", OK, cluster="c")
-    assert call.result(WAIT_SECONDS) == OK
-
-
-def test_a_cluster_that_has_taken_most_addresses_serves(plain, node):
-    call = node.start(plain.request, "get", key="/a")
-    node.answer("get", error("wrong_cluster"), cluster="c")
-    node.answer("status", STATUS | {"cluster": "restored"})
-    node.answer("get", OK, cluster="restored")
     assert call.result(WAIT_SECONDS) == OK
 
 
@@ -290,6 +263,7 @@ def test_a_waiter_that_may_have_been_frozen_confirms_its_turn(node):
     [
         (error("lock_pending") | PLACE, "timeout"),
         (error("lock_lost"), "lease_not_found"),
+        (error("bad_request") | {"message": "op must be one of put, get"}, "node_too_old"),
         (error("bad_request"), "bad_request"),
     ],
 )
