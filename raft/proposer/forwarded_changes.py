@@ -54,6 +54,14 @@ class ChangeForwarder(ForwardingProposer):
             forwarded = ForwardedChange(self._session_name, change.ticket, timeout_ms, *fields, change.force)
             self.send(address_of(message.leader_id, self.name), forwarded)
 
+    def _on_change_refused(self, message: ChangeRefused) -> None:
+        """A change that has waited for an election often reaches the leader before its first commit."""
+        if message.reason == ConfigurationReason.NO_COMMIT_IN_TERM and message.ticket in self._errands:
+            self._at_leader.discard(message.ticket)
+            self._leaderless.append(message.ticket)
+        else:
+            super()._on_change_refused(message)
+
     def _on_role_changed(self, message: RoleChanged) -> None:
         super()._on_role_changed(message)
         for ticket in self._at_leader:  # the old leader's answer is on its way, or never comes

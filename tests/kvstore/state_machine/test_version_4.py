@@ -202,9 +202,8 @@ def test_after_a_restore_a_kept_path_does_not_answer_for_the_revisions_of_the_lo
 # ---------------------------------------------------------------- archives
 
 
-def expected(log, now_ms=DATE_MS, lag_ms=0, **lags_ms):
-    """`lag_ms` is that of an archiver whose nonce does not come from the name of its archive."""
-    told = {digest_of(name).hex(): lag for name, lag in ({"other": lag_ms} | lags_ms).items() if lag}
+def expected(log, now_ms=DATE_MS, **lags_ms):
+    told = {digest_of(name).hex(): lag for name, lag in lags_ms.items()}
     status = log.machine.history.archives.status(now_ms, told)
     return status["archives"], status["archive_lag_ms"]
 
@@ -215,15 +214,15 @@ def test_an_archive_is_expected_until_it_is_forgotten_and_then_its_lag_is_gone_t
     log.apply(note_body(0, 0, 0, "a", archives.BASE, 500, 9000), history.time_body(DATE_MS + 1000))
     log.apply(note_body(0, 0, 0, "a", archives.VERIFIED, 0, 0))
     log.wait(1)
-    assert expected(log, DATE_MS + 3000, 2500) == ([("a", 9000, 3500, 2000, True, False, 2500)], 2500)
+    assert expected(log, DATE_MS + 3000, a=2500) == ([("a", 9000, 3500, 2000, True, False, 2500)], 2500)
     assert [each[2] for each in log.apply(*(forget_body(0, 0, 0, name) for name in "ba"))] == [0, 1]
-    assert expected(log, DATE_MS + 3000, 2500) == ([], 0)
-    assert expected(log, DATE_MS + 3000, 1500) == ([], 1500), "an archiver of 0.3 has spoken since"
+    assert expected(log, DATE_MS + 3000, a=2500) == ([], 0)
+    assert expected(log, DATE_MS + 3000, a=1500) == ([], 1500), "its archiver has spoken since"
 
 
 @pytest.mark.parametrize(
     ("told", "lags", "shown"),
-    [({"a": 5, "b": 900}, [5, 900], 900), ({"a": 5}, [5, 0], 0), ({"b": 900, "lag_ms": 7}, [7, 900], 900)],
+    [({"a": 5, "b": 900}, [5, 900], 900), ({"a": 5}, [5, 0], 0), ({"b": 900, "other": 7}, [0, 900], 0)],
 )
 def test_one_archive_does_not_hide_the_lag_of_another(told, lags, shown):
     log = Led()
