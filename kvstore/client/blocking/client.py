@@ -310,6 +310,7 @@ class Client(Requester, SharedMethods):
         self._follow_fork()
         with self._lock:
             keeper = self._lease_keeper = self._lease_keeper or LeaseKeeper(self)
+        keeper.serve(self)
         return keeper
 
     def lock(

@@ -45,6 +45,22 @@ def test_a_client_stays_open_for_its_lease_its_watch_and_its_parts(cluster):
         del kept
 
 
+def test_a_lease_that_a_finalizer_in_a_cycle_takes_is_renewed(cluster):
+    class Service:
+        def __del__(self):
+            leases.append(self.client.lease(2))
+
+    leases, service = [], Service()
+    service.itself, service.client = service, Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS)
+    service.client.lease(60).revoke()
+    del service
+    gc.collect()
+    with leases[0]._client:
+        expires_at = leases[0]._held.expires_at
+        wait_for(lambda: leases[0]._held.expires_at > expires_at or leases[0].lost.is_set())
+        assert leases[0]._held.expires_at > expires_at
+
+
 def test_a_dropped_watch_ends_and_one_with_a_callback_goes_on(cluster):
     with Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         told = []

@@ -109,6 +109,36 @@ def test_a_cancelled_write_does_not_leave_and_a_shielded_one_goes_on(cluster, pa
     asyncio.run(main())
 
 
+def test_a_client_whose_writes_are_all_cancelled_leaves_a_frozen_leader():
+    async def main(cluster):
+        async with AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+            await client.put("/first", "")
+            cluster.mute("n1")
+            cluster.lead("n2")
+            async with asyncio.timeout(WAIT_SECONDS):
+                while not cluster.applied(b"/later"):
+                    await asyncio.wait([put := client.put("/later", "")], timeout=0.05)
+                    put.cancel()
+
+    with FakeCluster(3) as cluster:
+        asyncio.run(main(cluster))
+
+
+def test_a_cancelled_revocation_still_ends_a_lease_that_the_client_has_kept(cluster):
+    async def main():
+        async with AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+            lease = await client.lease(600)
+            await client.put("/leased", "", lease=lease.id)
+            revoking = asyncio.create_task(lease.revoke())
+            asyncio.get_running_loop().call_soon(revoking.cancel)
+            await asyncio.wait([revoking])
+            async with asyncio.timeout(WAIT_SECONDS):
+                while await client.get("/leased"):
+                    await asyncio.sleep(0.01)
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("refusal", [protocol.OVERLOADED, protocol.BAD_FRAME, Plan.LOSE])
 def test_a_client_that_cannot_write_still_reads_and_warns(cluster, client, refusal, caplog, monkeypatch):
     monkeypatch.setattr(settling, "MAX_WAIT_SECONDS", 0.05)
