@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client
-from kvstore.client.engine import settling
+from kvstore.client.engine import settling, timeouts
 from kvstore.client.engine.session import Session
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.kvstore.client.fake_server import FakeCluster, Plan
@@ -122,6 +123,22 @@ def test_a_client_whose_writes_are_all_cancelled_leaves_a_frozen_leader():
 
     with FakeCluster(3) as cluster:
         asyncio.run(main(cluster))
+
+
+def test_a_write_that_is_cancelled_after_a_held_up_loop_does_not_count_against_its_node(cluster, monkeypatch):
+    async def main():
+        async with AsyncClient(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+            await client.put("/first", "")
+            put = client.put("/late", "")
+            await asyncio.sleep(0)
+            wait_for(lambda: cluster.applied(b"/late"))
+            time.sleep(2 * timeouts.DEAD_SECONDS)  # its answer lies unread
+            put.cancel()
+            await client.put("/next", "")
+            assert not client._engine.core.counters["silent_links"]
+
+    monkeypatch.setattr(timeouts, "DEAD_SECONDS", 0.3)
+    asyncio.run(main())
 
 
 def test_a_cancelled_revocation_still_ends_a_lease_that_the_client_has_kept(cluster):
