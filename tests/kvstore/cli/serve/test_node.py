@@ -143,7 +143,7 @@ def test_an_address_that_is_taken_is_named(node: Node) -> None:
 @pytest.mark.parametrize("host", ["[::1]", "six.test"])
 def test_a_node_and_its_clients_use_ipv6(node: Node, monkeypatch: pytest.MonkeyPatch, host: str) -> None:
     node.flags = {name: value.replace("127.0.0.1", "[::1]") for name, value in node.flags.items()}
-    node.start(gateway_processes="2")  # accepted, and without effect
+    node.start()
     endpoint = node.client.replace("127.0.0.1", host)
 
     async def watch_and_put() -> int:
