@@ -26,6 +26,7 @@ class OuterHolds:
             and each.task in tasks
             and each.hold.tenure.is_held
         ]
+        self._losses = {each.hold.tenure.lost for each in self._own}
 
     def check_blocks(self) -> None:
         """Raises NotHeld if an outage has taken the hold of a block around the wait."""
@@ -37,6 +38,8 @@ class OuterHolds:
         self._check(is_over=True)
 
     def _check(self, *, is_over: bool) -> None:
+        if not any(lost.is_set() for lost in self._losses):
+            return  # a batch may hold thousands of jobs, and each step of a wait comes here
         for each in self._own:
             tenure = each.hold.tenure
             # Runs and parties are not patient, and do not count: nobody would repeat a run that ended here.
