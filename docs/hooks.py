@@ -12,7 +12,8 @@ def on_page_markdown(markdown: str, page: Any, **_: object) -> str:
     Also leaves only the language after an opening fence: tests of the documentation read the other words.
     """
     show_bases = page.file.src_uri.endswith("client/errors.md")
-    options = f"    options: {{show_root_heading: true, show_root_full_path: false, show_bases: {show_bases}}}"
+    heading = "show_root_heading: true, show_root_full_path: false"
+    options = f"    options: {{{heading}, show_bases: {show_bases}}}"
     markdown = re.sub(r"^::: kvstore\.client\.\w+$", rf"\g<0>\n{options}", markdown, flags=re.MULTILINE)
     return re.sub(r"^(```\w+) .*$", r"\1", markdown, flags=re.MULTILINE)
 
