@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import zmq
 
+from kvstore.client.engine.finalizers import outlive
+
 if TYPE_CHECKING:
     from actors.host_lookup import NamedEndpoint, Names
 
@@ -53,6 +55,7 @@ class NamedHosts:
         if named.host:
             if self._names is None:
                 self._names = Names()
+                outlive(self, self._names)
                 self.descriptor = self._names.descriptor
                 self._on_descriptor(self.descriptor, True)
             self._names.begin(named)

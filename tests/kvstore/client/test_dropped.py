@@ -61,6 +61,26 @@ def test_a_lease_that_a_finalizer_in_a_cycle_takes_is_renewed(cluster):
         assert leases[0]._held.expires_at > expires_at
 
 
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_finalizer_can_write_if_the_collector_comes_to_the_sockets_first(cluster, host):
+    class Service:
+        def __del__(self):
+            self.client.put("/state", "down")
+
+    endpoints = [each.replace("127.0.0.1", host) for each in cluster.endpoints]
+    client, service = Client(endpoints, timeout_seconds=WAIT_SECONDS), Service()
+    client.put("/first", "")
+    parts = [client._driver, client._engine]
+    service.itself, service.client = service, client
+    # A collection keeps the order of what it reaches in passing, and moves the rest behind it.
+    keeper = [service]
+    del client, service
+    gc.collect()
+    del parts, keeper
+    gc.collect()
+    assert cluster.applied(b"/state")
+
+
 def test_a_dropped_watch_ends_and_one_with_a_callback_goes_on(cluster):
     with Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         told = []

@@ -1,0 +1,13 @@
+"""Keeps a client's sockets open for a program's `__del__` that still uses the client.
+
+May know: the garbage collector. It calls the finalizers of a cycle in any order, and a socket's closes it.
+"""
+
+from __future__ import annotations
+
+from weakref import finalize
+
+
+def outlive(owner: object, *parts: object) -> None:
+    """Keeps the parts out of the collection that finds their owner. They must not refer to it."""
+    finalize(owner, lambda *_: None, *parts).atexit = False
