@@ -211,3 +211,11 @@ def test_a_bump_waits_for_no_clock():
     machine.await_raise()
     assert not RaiseAfterRestore(machine, lambda: None).due_commands(0.0)
     assert RaiseAfterRestore(machine, lambda: None, 10**6).due_commands(0.0)
+
+
+def test_a_restored_backup_of_an_old_version_tells_no_origin_that_its_raise_changes():
+    log = restored(Log())
+    log.machine.adopt_version_4(1000)
+    assert log.machine.status()["origin"] == 0
+    log.apply(*RaiseAfterRestore(log.machine, lambda: NOW / 1e6).due_commands(0.0))
+    assert log.machine.status()["origin"] == log.machine.origin > 0
