@@ -97,6 +97,6 @@ def name_way_back(path: bytes, revision: int, *, is_prefix: bool = False) -> Non
     """Is for a command that took several revisions after `revision`, and could not mark them all."""
     words = ["assent", "revert", text_of(path), "--to", str(revision), *["--prefix"] * is_prefix]
     output.say(
-        "assent: a long message or value left no room to mark the revisions of this command, so an undo may "
+        "assent: a long value left no room to mark the revisions of this command, so an undo may "
         f"take only a part of it. `{shlex.join(words)}` takes it all back"
     )

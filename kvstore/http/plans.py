@@ -24,7 +24,7 @@ from kvstore.client import (
 from kvstore.client.history.methods import AsyncHistory, History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
-from kvstore.client.history_results import Skipped
+from kvstore.client.history_results import Skipped, lease_note
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.steps import Steps
 from kvstore.http.answers import Action, Found, Given, Refusal
@@ -156,14 +156,15 @@ def _described(plan: Plan) -> Found:
     most_bytes = min(VALUE_BYTES, SHOWN_BYTES // max(1, min(len(plan.changes), SHOWN_KEYS)))
     changes = [
         {
-            "key": text_of(key),
-            "kind": kind,
-            "before": before and text_of(beginning_of(before.value, most_bytes)),
-            "after": after and text_of(beginning_of(after.value, most_bytes)),
-            "is_cut": any(len(each.value) > most_bytes for each in (before, after) if each),
-            **told(plan.last_changes.get(key)),
+            "key": text_of(change.key),
+            "kind": change.kind,
+            "before": change.before and text_of(beginning_of(change.before.value, most_bytes)),
+            "after": change.after and text_of(beginning_of(change.after.value, most_bytes)),
+            "is_cut": any(len(each.value) > most_bytes for each in (change.before, change.after) if each),
+            **({"lease_note": note} if (note := lease_note(change)) else {}),
+            **told(plan.last_changes.get(change.key)),
         }
-        for key, before, after, kind, _ in plan.changes[:SHOWN_KEYS]
+        for change in plan.changes[:SHOWN_KEYS]
     ]
     return {
         "digest": _digest(plan),

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.cli import escapes, output
 from kvstore.cli.history import show
+from kvstore.client.history_results import MIXES, lease_note
 
 if TYPE_CHECKING:
     from kvstore.client import Applied, KeyChange, Plan
@@ -60,10 +61,12 @@ def write_plan(plan: Plan, title: str, values: bool, *, has_force: bool = True) 
 
 
 def _list_hint(plan: Plan) -> str:
-    from kvstore.client.history_results import MIXES
-
-    skips_list = any(each.reason == MIXES for each in plan.skipped)
-    return "if the numbers name records, --per-key takes them and keeps newer values" if skips_list else ""
+    if all(each.reason != MIXES for each in plan.skipped):
+        return ""
+    return (
+        "if the numbers name records, --per-key takes them and keeps newer values; "
+        f"`assent revert LIST --to {plan.source}` restores a list, but drops its later changes"
+    )
 
 
 def result(applied: Applied) -> str:
@@ -78,9 +81,14 @@ def as_json(plan: Plan, applied: Applied | None, values: bool) -> dict[str, obje
     def last(key: bytes) -> dict[str, object]:
         return {"last_change": show.stamp_json(plan.last_changes.get(key))}
 
+    def lease(change: KeyChange) -> dict[str, object]:
+        return {"lease_note": note} if (note := lease_note(change)) else {}
+
     skipped = (applied or plan).skipped
     return {
-        "changes": [show.change_json(each, values=values) | last(each.key) for each in plan.changes],
+        "changes": [
+            show.change_json(each, values=values) | last(each.key) | lease(each) for each in plan.changes
+        ],
         "skipped": [
             {"key": output.json_bytes(each.key), "reason": each.reason, "code": each.code} | last(each.key)
             for each in skipped

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.client.history.past import Moment, moment_steps
 from kvstore.client.history.spans import Keys, When, milliseconds
-from kvstore.client.history.stamps import read_steps
+from kvstore.client.history.stamps import read_steps, stamps_steps
 from kvstore.client.history_results import (
     KeyChange,
     Log,
@@ -149,6 +149,14 @@ def revision_rows_steps(revision: int) -> Steps[Revision]:
         rows += page.rows
         if not (page.more and page.rows):
             return page._replace(rows=rows)
+
+
+def latest_steps(changes: list[KeyChange], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:
+    """Finds the last change of each key: in its record, or in the log from `oldest` on if it has none."""
+    versions = [(each.key, each.before.mod_revision) for each in changes if each.before is not None]
+    stamps = yield from stamps_steps(versions)
+    last = yield from last_changes_steps([each.key for each in changes if each.before is None], oldest)
+    return last | {key: (revision, stamp) for (key, revision), stamp in zip(versions, stamps, strict=True)}
 
 
 def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:

@@ -119,6 +119,10 @@ def _is_same_writer(stamp: Stamp, other: Stamp) -> bool:
     )
 
 
+def _says_the_same(stamp: Stamp, other: Stamp) -> bool:
+    return _is_same_writer(stamp, other) and (stamp.message, stamp.cause) == (other.message, other.cause)
+
+
 def _neighbour_steps(revision: int, step: int, is_wanted: Callable[[Stamp], bool]) -> Steps[Stamp | None]:
     """Returns the nearest stamp that is wanted, before the revision if `step` is -1, and else after it."""
     with suppress(Compacted, FutureRevision):
@@ -211,11 +215,11 @@ def _unmarked_steps(revision: int, known: Revision) -> Steps[str]:
     if not is_suspect and stamp is not None:
         with suppress(Compacted, PermissionDenied):
             earlier = (yield from revision_page_steps(revision - 1, _AFTER_MOST_KEYS)).stamp
-            if earlier is not None and earlier[2:-1] == stamp[2:-1] and earlier.piece is None:
+            if earlier is not None and _says_the_same(stamp, earlier) and earlier.piece is None:
                 is_suspect = _is_full((yield from revision_rows_steps(revision - 1)))
         for step in () if has_room_for_mark(stamp.message) else (-1, 1):
             is_suspect = is_suspect or bool(
-                (yield from _neighbour_steps(revision, step, lambda other: other[2:-1] == stamp[2:-1]))
+                (yield from _neighbour_steps(revision, step, partial(_says_the_same, stamp)))
             )
     if not is_suspect:
         return ""

@@ -113,7 +113,7 @@ function planView(plan) {
 }
 
 function changeView(change, isOpen) {
-  const { key, kind, before, after, is_cut: isCut, author, changed } = change;
+  const { key, kind, before, after, is_cut: isCut, lease_note: leaseNote, author, changed } = change;
   const body = make("div", {});
   const fill = () => update(body,
     !(isCut && before === after) && differenceView(before, after, { isExact: true }),
@@ -123,6 +123,7 @@ function changeView(change, isOpen) {
     make("details", { open: isOpen, ontoggle: fill },
       make("summary", {},
         make("span", { class: "kind", "data-kind": kind }, VERBS[kind]), " ", keyText(key),
+        leaseNote && make("strong", {}, ` (it ${leaseNote})`),
         author && make("span", { class: "message" }, "last changed", byAuthor(change), changed && [", ", when(changed)])),
       body));
 }

@@ -21,7 +21,6 @@ from kvstore.cli.history import saved_plans, undo
 from kvstore.cli.transfer import writing
 from kvstore.client import Client, KeyValue
 from kvstore.client.history import undo as plans
-from kvstore.client.ops import tree
 from kvstore.protocol import history
 from tests.harness.bodies import keep_body
 from tests.harness.file_calls import FileCalls
@@ -457,27 +456,19 @@ def test_a_revert_that_has_reached_its_end_keeps_no_moment(desk, monkeypatch):
     assert file.exists() and "This finishes" not in desk("revert ~ --to now --dry-run").stderr
 
 
-def test_unmarked_pieces_name_their_revert_and_fail_a_strict_undo(desk, monkeypatch):
-    monkeypatch.setattr(plans, "KEYS_AT_ONCE", 1)
-    before = desk.put("a", "1") - 1
-    last = desk.put("b", "2") + 2
-    said = desk(f"revert ~ --to {before} -y -m {'x' * 220}").stderr
+def test_an_unmarked_piece_fails_a_strict_undo(desk):
+    last = [desk.client.put(f"{desk.path}/{name}", "1", message="x" * 220) for name in "ab"][-1].revision
     assert "one piece" in desk(f"undo {last} -y --strict", expect=exit_codes.REFUSED).stderr
-    desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
-    assert desk.values == {"a": b"1", "b": b"2"}
 
 
-@pytest.mark.parametrize("typed", ["del --recursive ~", "del --prefix ~/"])
-def test_a_delete_without_room_for_marks_names_its_revert(desk, monkeypatch, typed):
-    def in_two_pieces(*arguments):
-        return (yield from delete(*arguments))._replace(pieces=2)
-
-    delete = tree._delete_steps
-    monkeypatch.setattr(tree, "_delete_steps", in_two_pieces)
-    desk.put("a", "1")
-    said = desk(f"{typed} -m {'x' * 220}").stderr
-    desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
-    assert desk.values == {"a": b"1"}
+def test_a_plan_says_where_a_lease_goes_or_comes_and_fails_if_it_has_ended(desk):
+    before, lease = desk.put("ban", "eve"), desk.client.grant_lease(600)
+    desk.client.put(f"{desk.path}/ban", "eve", lease=lease)
+    assert "loses its lease" in desk.json(f"revert ~ --to {before} --dry-run")["changes"][0]["lease_note"]
+    assert "(it loses its lease, and becomes permanent)" in desk(f"revert ~ --to {before} -y").stdout
+    assert "(it gets its lease back)" in desk(f"undo {before + 2} --dry-run").stdout
+    desk.client.revoke_lease(lease)
+    assert "--ttl" in desk(f"undo {before + 2} -y", expect=exit_codes.REFUSED).stderr
 
 
 @pytest.mark.parametrize("now", ["null", "1", '{"a": 1}'])
@@ -490,11 +481,13 @@ def test_an_import_names_the_items_that_it_deletes_and_those_of_a_former_list(de
         assert re.findall(r"/l/(\S+) stays", said) == ["0/a", "1"]
 
 
-def test_an_import_without_room_for_marks_names_its_revert(desk, monkeypatch):
+def test_one_undo_takes_back_a_large_import_with_a_long_message(desk, monkeypatch):
     monkeypatch.setattr(writing, "_MAX_OPERATIONS", 1)
     desk.put("a", "1")
-    said = desk(f"import - --format json --prefix ~ -m {'x' * 220}", data='{"a": 2, "b": 2}').stderr
-    desk(re.search("`assent ([^`]*)` takes it all back", said)[1], "-y")
+    desk(f"import - --format json --prefix ~ -m {'x' * 250}", data='{"a": 2, "b": 2}')
+    stamp = desk.client.history.log(desk.path).entries[0].stamp
+    assert stamp.is_import and set(stamp.message) == {"x"}
+    desk(f"undo {stamp.revision} -y")
     assert desk.values == {"a": b"1"}
 
 

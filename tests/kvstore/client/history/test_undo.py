@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from kvstore import errors, protocol
+from kvstore.cli.history import saved_plans
 from kvstore.client import AsyncClient, Client, KeyValue, Operation, Stamp
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.history import log, undo
@@ -165,6 +166,34 @@ def test_keys_of_leases_and_purged_values_are_named_and_left_alone(client):
     }
     assert state(client).keys() == {b"/app/new", b"/app/plain"}
     assert client.history.log("/app/secret").entries[0].changes[0].is_purged
+
+
+@pytest.mark.parametrize("is_undo", [True, False])
+def test_a_key_that_has_only_lost_its_lease_gets_it_back_or_the_plan_fails(client, is_undo):
+    lease = client.grant_lease(600)
+    client.put("/app/debug", "on", lease=lease)
+
+    def take_back(mistake):
+        return client.history.undo(mistake) if is_undo else client.history.revert("/app", mistake - 1)
+
+    assert take_back(client.put("/app/debug", "on").revision).done == [b"/app/debug"]
+    assert client.get("/app/debug").lease == lease.id
+    mistake = client.put("/app/debug", "on").revision
+    client.revoke_lease(lease)
+    with pytest.raises(errors.LeaseNotFound, match=r"stays permanent.*--ttl"):
+        take_back(mistake)
+    client.put("/app/port", "1")
+    assert client.history.revert("/app", mistake - 1).skipped == [(b"/app/debug", undo.PERMANENT)]
+
+
+def test_the_rest_of_a_plan_still_gives_a_lease_back(client):
+    client.put("/app/debug", "on", lease=client.grant_lease(600))
+    plan = client.history.plan_undo(client.put("/app/debug", "on").revision)
+    assert client.history.plan_rest(plan).changes == plan.changes != []
+    assert saved_plans.decode(saved_plans.encode(saved_plans.Saved(plan, ""))).plan[:2] == (
+        [],
+        [(b"/app/debug", undo.LEASED)],
+    )
 
 
 def test_a_restore_leaves_exactly_the_records_of_the_path(client):
