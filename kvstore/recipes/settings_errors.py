@@ -8,14 +8,16 @@ from typing import Any, Final, get_args
 from pydantic import ValidationError
 from pydantic_core.core_schema import ErrorType
 
-from kvstore.recipes.settings_fields import KeysConflict
-
 # What pydantic puts into its messages from the model. All else may come from the value.
 _OF_THE_MODEL: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "actual_length", "field_type"}
     | {"expected", "expected_schemes", "expected_version", "pattern", "class", "class_name", "discriminator"}
     | {"max_digits", "decimal_places", "whole_digits"}
 )
+
+
+class KeysConflict(ValueError):
+    """The keys make no input for the model. The message names a key, and no value."""
 
 
 def describe(error: BaseException) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import is_dataclass
+from dataclasses import MISSING, fields, is_dataclass
 from functools import lru_cache
 from types import UnionType
 from typing import Annotated, Any, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -91,14 +91,20 @@ def places_of(*models: Any) -> dict[str, Place]:
 
 
 def _fields_of(model: Any) -> Mapping[str, FieldInfo]:
-    if fields := getattr(model, "model_fields", None) or getattr(model, "__pydantic_fields__", None):
-        return fields  # type: ignore[no-any-return]
+    if known := getattr(model, "model_fields", None) or getattr(model, "__pydantic_fields__", None):
+        return known  # type: ignore[no-any-return]
     if is_a(model, BaseModel):
         return {}
     hints = dict.fromkeys(getattr(model, "__annotations__", ()), str | None)
     with suppress(NameError):  # a type that only a function knows
         hints = get_type_hints(model)
-    return {name: field_of([hint]) for name, hint in hints.items()}
+    found = {name: field_of([hint]) for name, hint in hints.items()}
+    for each in fields(model) if is_dataclass(model) else ():
+        if each.name in found and each.default is not MISSING:
+            found[each.name].default = each.default
+        elif each.name in found and each.default_factory is not MISSING:
+            found[each.name].default_factory = each.default_factory
+    return found
 
 
 def _places(name: str, field: FieldInfo, config: Mapping[str, Any]) -> Iterator[Place]:

@@ -191,6 +191,16 @@ def test_keys_that_were_merely_deleted_leave_no_former_file(face, writer, file, 
     assert [*file.parent.iterdir()] == [file] and not caplog.text
 
 
+def test_a_last_key_that_was_deleted_and_compacted_does_not_return_from_the_file(face, writer, file):
+    with started(face, "/app", file=file):
+        pass
+    writer.compact(writer.delete("/app/a").revision)
+    with started(face, "/app", file=file):
+        pass
+    [former] = file.parent.glob("*.former-*")
+    assert loaded(file).items == {} and b"a" in loaded(former).items
+
+
 def test_the_instances_of_a_service_start_from_a_file(cluster, writer, file):
     services = Registry(writer, "/services")
     with services.register("web", "10.0.0.7:80"), services.find("web", file=file):

@@ -33,8 +33,8 @@ from pydantic_settings import BaseSettings
 
 from kvstore.cli.formats.tree import flatten
 from kvstore.recipes.settings import CacheSource, _maker
-from kvstore.recipes.settings_errors import describe
-from kvstore.recipes.settings_fields import KeysConflict, ModelInput
+from kvstore.recipes.settings_errors import KeysConflict, describe
+from kvstore.recipes.settings_fields import ModelInput
 
 
 def model_of(model, values):

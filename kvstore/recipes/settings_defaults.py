@@ -1,0 +1,68 @@
+"""Keeps the fields of a nested model's default that no key names. Pure; needs the extra `settings`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from types import NoneType
+from typing import Any, NamedTuple
+
+from pydantic.fields import FieldInfo
+
+from kvstore.recipes.settings_errors import KeysConflict
+from kvstore.recipes.settings_types import is_model, members_of, places_of
+
+
+class Default(NamedTuple):
+    """The `value` that a field of the type `model` has without keys."""
+
+    model: Any
+    value: Any
+
+    def inner(self, name: str) -> Any:
+        return self.value.get(name) if isinstance(self.value, dict) else getattr(self.value, name, None)
+
+    def rest(self, given: set[str], key: str) -> dict[str, Any]:
+        """Returns the arguments that made the default, but for the `given` names. Raises KeysConflict.
+
+        A model does not keep its arguments, and a validator may change a value each time that it sees it.
+        So a field counts only if the class does not find its value by itself.
+        """
+        places, value = places_of(self.model).values(), self.value
+        replaced = {each.owner for each in places if each.name in given}
+        if isinstance(value, dict):
+            spellings = {each.name for each in places if each.owner in replaced}
+            return {name: each for name, each in value.items() if name not in spellings}
+        names = {each.owner: each.equals[0] for each in reversed(places) if hasattr(value, each.owner)}
+        was_set = getattr(value, "model_fields_set", names) if type(value) is self.model else names
+        owners = [each for each in names if each in was_set]
+
+        def differing(arguments: list[str]) -> list[str]:
+            with suppress(Exception):  # a validator may raise anything at its own result
+                made = self.model(**{names[each]: getattr(value, each) for each in arguments})
+                return [each for each in owners if getattr(made, each) != getattr(value, each)]
+            return owners
+
+        needed = [] if replaced.issuperset(owners) else differing([])
+        for owner in [each for each in needed if each not in replaced]:
+            if owner not in differing(others := [each for each in needed if each != owner]):
+                needed = others  # a validator derives it
+        rest = [each for each in needed if each not in replaced]
+        if rest and (changed := [each for each in differing(needed) if each in rest]):
+            raise KeysConflict(
+                f"{key}/{names[changed[0]]} is missing: a validator would change its default a second time"
+            )
+        return {names[each]: getattr(value, each) for each in rest}
+
+
+def default_of(field: FieldInfo, inherited: Any) -> Default | None:
+    """`inherited` is the field's value in the default of the model around it, if there is one.
+
+    Of a union, the keys may choose another member. So it has no default that they change.
+    """
+    models, value = [each for each in members_of(field.annotation) if each is not NoneType], inherited
+    if len(models) != 1 or not is_model(models[0]):
+        return None
+    if value is None:
+        with suppress(Exception):  # a factory may need the other fields, or what the keys make needless
+            value = field.get_default(call_default_factory=True)
+    return Default(models[0], value) if isinstance(value, dict) or models[0] in type(value).__mro__ else None
