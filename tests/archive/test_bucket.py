@@ -13,7 +13,7 @@ from kvstore.archive import bucket as bucket_module
 from kvstore.archive.bucket import Bucket
 from kvstore.archive.catalog import Base, LogFile, Mark
 from kvstore.archive.encrypted_storage import EncryptedStorage
-from kvstore.archive.errors import ArchiveUnavailable
+from kvstore.archive.errors import ArchiveUnavailable, FileMissing
 from kvstore.archive.lineage import Lineage
 from kvstore.archive.owner import Owner, Record, write_record
 from kvstore.archive.replay import Replay
@@ -145,6 +145,16 @@ def test_a_server_with_habits_of_its_own(serve, monkeypatch):
     bucket.delete("missing")
     with pytest.raises(ArchiveUnavailable, match="AWS_REQUEST_CHECKSUM_CALCULATION"):
         bucket.write("name", b"")
+
+
+@pytest.mark.parametrize("code", ["", "404", "NotFound"])
+def test_the_404_of_a_proxy_is_no_empty_source(serve, code):
+    serve(lambda *_: (404, code))
+    bucket = Bucket(ADDRESS)
+    for look in (bucket.sizes, lambda: bucket.read("archive.json")):
+        with pytest.raises(ArchiveUnavailable) as raised:
+            look()
+        assert not isinstance(raised.value, FileMissing)
 
 
 def test_only_a_path_without_objects_is_an_empty_source(serve, tmp_path):

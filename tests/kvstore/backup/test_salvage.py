@@ -45,6 +45,16 @@ def test_of_a_log_without_damage_everything_is_found(tmp_path: Path) -> None:
     assert found.damages == [] and found.node == "n1"
 
 
+def test_the_key_of_the_environment_encrypts_it(tmp_path: Path) -> None:
+    make_directory(tmp_path / "data", MEMBERS)
+    key, file = str(tmp_path / "key"), str(tmp_path / "file")
+    CliRunner().invoke(cli, ["snapshot", "new-key", key])
+    with_key = CliRunner(env={"ASSENT_ENCRYPTION_KEY": key})
+    assert with_key.invoke(cli, ["snapshot", "salvage", str(tmp_path / "data"), file]).exit_code == 0
+    assert b"/key/" not in Path(file).read_bytes()
+    assert with_key.invoke(cli, ["snapshot", "inspect", file]).exit_code == 0
+
+
 def test_what_stands_before_the_damage_is_found(tmp_path: Path) -> None:
     home, file = tmp_path / "data", tmp_path / "file"
     make_directory(home, MEMBERS)

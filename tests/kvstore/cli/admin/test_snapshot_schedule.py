@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from kvstore.archive.rotation import Rotation
 from kvstore.backup.backup_file import BackupRefused, reading
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.admin import snapshot
+from kvstore.cli.admin import snapshot_schedule
 from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, SnapshotFolder
 from kvstore.errors import Unreachable
 from raft.core.entries import SnapshotMeta
@@ -159,7 +159,7 @@ def pauses(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[float]]:
             signal.raise_signal(signal.SIGTERM)
 
     before = signal.getsignal(signal.SIGTERM)
-    monkeypatch.setattr(snapshot, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: 5.0))
+    monkeypatch.setattr(snapshot_schedule, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: 5.0))
     yield found
     signal.signal(signal.SIGTERM, before)
 
