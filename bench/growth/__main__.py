@@ -49,6 +49,7 @@ AXES: Final = {
     "workers-own": Axis((100, 1000), 10, 3, 10, counts_client=True),
     "topics-own": Axis((50, 5000), 1.5, 1.5),
     "line-own": Axis((100, 8000), 1.5, 3, 3),
+    "readers-own": Axis((100, 8000), 1.5, 3, 3),
 }
 
 

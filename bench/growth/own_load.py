@@ -11,10 +11,11 @@ from uuid import uuid4
 
 import zmq
 
-from assentd import AsyncClient, Queue
+from assentd import AsyncClient, Operation, Queue
 
 AT_ONCE = 50
 LINE_WAITERS, LINE_TTL_SECONDS = 20, 3
+LEAVING_WRITERS = 20
 
 
 def fail(*reason: object) -> None:
@@ -30,6 +31,7 @@ class Load:
         self.topics: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.SUB)
         self.done, self.release = asyncio.Semaphore(0), asyncio.Semaphore(0)
         self.waiters: list[asyncio.Task[None]] = []  # at the end of the line
+        self.leases: list[int] = []  # each has a reader and a writer, in the order of the writers
 
     async def contend(self, client: AsyncClient, ttl_seconds: int = 10) -> None:
         while True:
@@ -57,6 +59,8 @@ class Load:
             self.kept.append(await client.lease(10, on_lost=fail))
         elif self.kind == "topics":  # of other programs, with keys that have little in common
             self.topics.subscribe(f"/services/{uuid4()}/config")
+        elif self.kind == "readers":
+            self.leases.append((await client.grant_lease(3600)).id)
         elif self.kind == "line":  # the places of other programs
             lease = await client.grant_lease(3600)
             await client.put(f"/lock/{lease.id:x}", "", lease=lease.id)
@@ -80,12 +84,28 @@ class Load:
             await asyncio.gather(*map(self.add, range(first, self.size)))
             while not await self.has_all():
                 await asyncio.sleep(0.02)
-        if self.kind == "line":
+        if self.kind == "readers":
+            await self.client.delete_all("/lock/write/")
+            for folder in "read", "write":
+                for first in range(0, size, AT_ONCE):
+                    await self.join(folder, self.leases[first : first + AT_ONCE])
+        if self.kind in ("line", "readers"):
             await self.queue_up_anew()
         elif self.kind in ("waiters", "topics") and is_first:
             for client in (self.client, self.rival) if self.kind == "topics" else ():
                 self.keep(self.contend(client))
             await self.done.acquire()
+
+    async def join(self, folder: str, leases: list[int]) -> None:
+        puts = (Operation.put(f"/lock/{folder}/{each:x}", "", lease=each) for each in leases)
+        await self.client.txn().then(*puts).commit()
+
+    async def let_writers_give_up(self) -> None:
+        """The first ones leave, and join again at the end."""
+        first, rest = self.leases[:LEAVING_WRITERS], self.leases[LEAVING_WRITERS:]
+        await self.client.txn().then(*(Operation.delete(f"/lock/write/{each:x}") for each in first)).commit()
+        await self.join("write", first)
+        self.leases = rest + first
 
     async def queue_up_anew(self) -> None:
         for waiter in self.waiters:
@@ -98,9 +118,11 @@ class Load:
         if self.kind in ("waiters", "topics"):
             await asyncio.sleep(0.03)  # so that the holder watches its key, and the last one waits again
             self.release.release()
+        elif self.kind == "readers":
+            await self.let_writers_give_up()
         else:
             await (self.queue.put("job") if self.kind == "workers" else self.client.put("/w/0", "value"))
-        if self.kind not in ("leases", "line"):
+        if self.kind not in ("leases", "line", "readers"):
             await self.done.acquire()
 
 
