@@ -190,6 +190,12 @@ def environment_with(variables: Mapping[bytes, bytes]) -> dict[Any, Any]:
     return os.environ | texts
 
 
+def find_program(name: str) -> str | None:
+    from kvstore.windows import commands
+
+    return commands.find_program(name)
+
+
 def startable(command: tuple[str, ...]) -> tuple[str, ...] | str:
     from kvstore.windows.commands import command_line
 

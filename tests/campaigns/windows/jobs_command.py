@@ -178,6 +178,30 @@ def test_run_replaces_a_command_and_its_child_when_a_setting_changes(user, famil
     see_end(second)
 
 
+def test_a_program_is_found_by_its_folder_without_its_ending(user):
+    user.start_cluster()
+    (user.folder / "tools").mkdir()
+    (user.folder / "tools" / "job").write_text("#!/bin/sh\n")  # as npm puts one beside each batch file
+    (user.folder / "tools" / "job.cmd").write_text("@exit 7\n")
+    (user.folder / "job.cmd").write_text("@exit 8\n")
+    user.assent("lock", "/lock", "--", "tools\\job", code=7)
+
+
+def test_a_child_outside_the_job_ends_with_the_lock(user, families):
+    """The Microsoft Store's Python starts its children so. Here the job gets no process at all."""
+    user.start_cluster()
+    code = (
+        "from kvstore.windows import commands; import runpy; "
+        "commands._kernel.AssignProcessToJobObject = lambda *_: 1; "
+        "runpy.run_module('assentd', run_name='__main__')"
+    )
+    program = user.start(user.rig.python, "-c", code, "lock", "/lock", *families.command)
+    family = families.meet()
+    user.client.delete_prefix("/lock")
+    see_end(family)
+    assert program.exit_code() == 16
+
+
 def test_lock_passes_an_exit_code_on(user):
     user.start_cluster()
     user.assent("lock", "/lock", "--", "cmd", "/c", "exit 7", code=7)
