@@ -24,7 +24,7 @@ from kvstore.client import (
 from kvstore.client.history.methods import AsyncHistory, History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
-from kvstore.client.history_results import Skipped, lease_note
+from kvstore.client.history_results import Skipped, lease_note, list_hint
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.steps import Steps
 from kvstore.http.answers import Action, Found, Given, Refusal
@@ -174,6 +174,7 @@ def _described(plan: Plan) -> Found:
         "counts": Counter(change.kind for change in plan.changes),
         "pieces": len(plan.pieces),
         "warning": plan.warning,
+        **({"hint": hint} if (hint := list_hint(plan)) else {}),
         **_skipped(plan.skipped),
         "unseen": plan.unseen,
     }

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.cli import escapes, output
 from kvstore.cli.history import show
-from kvstore.client.history_results import MIXES, lease_note
+from kvstore.client.history_results import lease_note, list_hint
 
 if TYPE_CHECKING:
     from kvstore.client import Applied, KeyChange, Plan
@@ -56,17 +56,8 @@ def write_plan(plan: Plan, title: str, values: bool, *, has_force: bool = True) 
     if left_out:
         total += f"; {left_out} left out"
     codes = {each.code for each in plan.skipped if has_force or each.code != "changed_since"}
-    hints = [_list_hint(plan), *(hint for code, hint in _HINTS.items() if code in codes)]
+    hints = [list_hint(plan), *(hint for code, hint in _HINTS.items() if code in codes)]
     show.write(total + "".join(f" ({hint})" for hint in hints if hint))
-
-
-def _list_hint(plan: Plan) -> str:
-    if all(each.reason != MIXES for each in plan.skipped):
-        return ""
-    return (
-        "if the numbers name records, --per-key takes them and keeps newer values; "
-        f"`assent revert LIST --to {plan.source}` restores a list, but drops its later changes"
-    )
 
 
 def result(applied: Applied) -> str:
@@ -96,7 +87,7 @@ def as_json(plan: Plan, applied: Applied | None, values: bool) -> dict[str, obje
         "unseen": plan.unseen,
         **({"pieces": plan.pieces} if plan.pieces else {}),
         **({"warning": plan.warning} if plan.warning else {}),
-        **({"hint": hint} if (hint := _list_hint(plan)) else {}),
+        **({"hint": hint} if (hint := list_hint(plan)) else {}),
         "done": [output.json_bytes(key) for key in applied.done] if applied else [],
         "revisions": applied.revisions if applied else [],
     }

@@ -136,10 +136,11 @@ function readOnlyView(changes) {
 }
 
 function skippedView(plan) {
-  const { skipped, more_skipped: more } = plan;
+  const { skipped, hint, more_skipped: more } = plan;
   return skipped.length > 0 && make("section", { class: "skipped" },
     make("h3", {}, skipped.length === 1 ? "1 key stays as it is" : `${keys(leftOut(plan))} stay as they are`),
     make("ul", { class: "names" },
       skipped.map(({ key, reason }) => make("li", {}, keyText(key), make("span", { class: "quiet" }, `: ${reason}`))),
-      more && make("li", { class: "quiet" }, `and ${count(sum(more))} more, which --dry-run of the command line names`)));
+      more && make("li", { class: "quiet" }, `and ${count(sum(more))} more, which --dry-run of the command line names`)),
+    hint && make("p", { class: "quiet" }, "On the command line: ", hint, "."));
 }

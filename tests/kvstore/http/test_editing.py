@@ -95,6 +95,18 @@ def test_an_undo_shows_and_writes_only_what_its_user_may(world: World, ann: Brow
     assert ([each["key"] for each in plan["changes"]], plan["unseen"]) == (["/app/mine"], 1)
 
 
+def test_a_plan_names_a_lease_that_goes_and_the_ways_around_a_list(world: World, ann: Browser) -> None:
+    world.root.put("/app/ban", "eve")
+    limited = world.root.put("/app/ban", "eve", ttl_seconds=600).revision
+    [change] = ann.ok("plan", {"action": "undo", "revision": limited})["changes"]
+    assert "loses its lease" in change["lease_note"]
+    for names in "ab", "ba", "bc":
+        puts = (Operation.put(f"/app/list/{at}", name) for at, name in enumerate(names))
+        last = world.root.txn().then(*puts).commit().revision
+    plan = ann.ok("plan", {"action": "undo", "revision": last - 1})
+    assert not plan["changes"] and "--per-key" in plan["hint"] and "revert" in plan["hint"]
+
+
 @pytest.mark.parametrize("bound", ["MAX_KEYS", "MAX_READ_KEYS", "MAX_READ_BYTES"])
 def test_plans_are_bounded(world: World, ann: Browser, bound: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in "ab":
