@@ -97,8 +97,10 @@ class Load:
             await self.done.acquire()
 
     async def join(self, folder: str, leases: list[int]) -> None:
-        puts = (Operation.put(f"/lock/{folder}/{each:x}", "", lease=each) for each in leases)
-        await self.client.txn().then(*puts).commit()
+        """Each has a revision of its own, as real contenders have."""
+        await asyncio.gather(
+            *(self.client.put(f"/lock/{folder}/{each:x}", "", lease=each) for each in leases)
+        )
 
     async def let_writers_give_up(self) -> None:
         """The first ones leave, and join again at the end."""
