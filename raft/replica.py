@@ -398,7 +398,12 @@ def recover(directory: Path | str, members: Mapping[NodeId, str]) -> None:
     journal = Journal(Path(directory), OsFiles())
     journal.read()
     if journal.skipped_index:
-        found, remedy = "a majority had another state", "Recover the directory of another replica."
+        found = f"{'the leader' if journal.has_yielded else 'a majority'} had another state"
+        remedy = "Recover the directory of another replica."
+        if journal.has_yielded:
+            remedy += (
+                f" If the leader's is lost, delete {journal.path}: acknowledged results may then change."
+            )
         raise WrongDirectory(Path(directory), "fence", expected="none", found=found, remedy=remedy)
     refound(Path(directory), endpoints, OsFiles(), as_given=members)
 

@@ -24,6 +24,7 @@ class StartingPoint:
         confirmed = [each for each in starts if each <= journal.confirmed_index]
         self.choices = starts[len(confirmed) - 1 :] if confirmed else starts
         self.is_former = any(each > index for each in starts)
+        self._newest_index = max(starts, default=0)
 
     def choose_next(self) -> bool:
         """Makes the next start use the previous snapshot, or the newest after the oldest has been tried.
@@ -32,5 +33,7 @@ class StartingPoint:
         """
         if len(self.choices) < 2 and not self.is_former:
             return False
-        self._journal.skip_from(self.index if self.choices[0] < self.index else 0)
+        # An index after the newest snapshot skips none, as 0 does. But only with it does a refusal last.
+        none_index = self._newest_index + 1 if self._journal.has_yielded else 0
+        self._journal.skip_from(self.index if self.choices[0] < self.index else none_index)
         return True

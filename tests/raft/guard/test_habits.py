@@ -12,7 +12,7 @@ from tests.raft.guard.processes import Processes
 
 FIRST = int(os.environ.get("ASSENT_FIRST_SEED", 1))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("ASSENT_RELEASE_SEEDS", 4)))
-HABITS = "list of a set", "default of the host", "asdict", "timestamp"
+HABITS = "list of a set", "default of the host", "asdict"
 
 
 @pytest.mark.full

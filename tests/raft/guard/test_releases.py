@@ -2,9 +2,6 @@
 
 Each replica has the acknowledged state or refuses, and one that runs the right program never refuses.
 `make campaign NAME=releases` draws more.
-
-A replica that catches up on calls that its peers have not compared yet may log `replay_differs` instead of
-refusing. It must then refuse at the next comparison.
 """
 
 import os
@@ -25,8 +22,7 @@ STEPS = 25
 
 
 class Life:
-    def __init__(self, path, seed, log):
-        self.log = log
+    def __init__(self, path, seed):
         self.rng = rng = Random(seed)
         self.model, self.right = Model(), Program.drawn(rng)
         self.modules = dict.fromkeys(NAMES, self.right.load(path))
@@ -103,7 +99,7 @@ class Life:
 
     def change_all_after_a_crash(self):
         self.call(*NAMES)
-        self.expect_all()  # a state that only one replica has had is no reason to refuse
+        self.expect_all()  # a replica that has not run the calls yet has no record of them
         self.end(*NAMES, how="crash")
         before, wrong = dict(self.programs), self.right.edited(self.rng, CHANGING)
         for name in NAMES:
@@ -120,15 +116,10 @@ class Life:
         one, others = self.one_and_others()
         before = self.programs[one]
         self.end(one)
-        if has_missed_calls := self.rng.random() < 0.5:
+        if self.rng.random() < 0.5:
             self.call(*others)
-        logged = len(self.log.text)
         self.start(before.with_effects_of(self.right.edited(self.rng, CHANGING)), one)
-        if self.world.state(one) not in (self.model.state(), REFUSES):
-            # The peers may not have agreed on those calls yet, and a lone fingerprint is no reason to refuse.
-            assert has_missed_calls and "event=replay_differs" in self.log.text[logged:]
-            self.world.run(12)
-            assert self.world.state(one) == REFUSES
+        assert self.world.state(one) in (self.model.state(), REFUSES)
         self.call(*others)
         if self.rng.random() < 0.5 and self.world.replicas[one].fenced is None:
             self.world.replicas[one].take_snapshot()
@@ -158,9 +149,9 @@ EVENTS = [
 
 
 @pytest.mark.parametrize("seed", draws(SEEDS))
-def test_each_replica_has_the_acknowledged_state_or_refuses(seed, tmp_path, monkeypatch, caplog):
+def test_each_replica_has_the_acknowledged_state_or_refuses(seed, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "drawn_shop", None)
-    life = Life(tmp_path, seed, caplog)
+    life = Life(tmp_path, seed)
     with life.world:
         for _ in range(STEPS):
             event = life.rng.choice(EVENTS)

@@ -1,13 +1,12 @@
-"""A class that has served starts again although it is not deterministic, and each refusal has a way on."""
+"""A replay that changes the state is refused, one that does not is served, and each refusal has a way on."""
 
 import re
-import shutil
 from itertools import count
 from pathlib import Path
 
 import pytest
 
-from raft import ReplicaSettings, Verb, command
+from raft import ReplicaSettings, command
 from raft.guard.peers import Peers
 from raft.replicated.machine import ObjectMachine
 from tests.raft.guard.seats import Seats, Shouting
@@ -49,18 +48,29 @@ def test_only_a_decision_has_a_mark_and_these_are_stored():
 
 
 @pytest.mark.parametrize("size", [1, 2, 3])
-@pytest.mark.parametrize("seconds", [0, 1])
-def test_a_first_timestamp_after_a_deterministic_time_survives_a_crash(tmp_path, size, seconds, caplog):
+def test_a_replay_that_moves_a_timestamp_is_refused_until_the_journals_are_deleted(tmp_path, size):
     with World(tmp_path, Careless, size=size) as world:
-        world.at("n1").sell("1A", "Ann")
-        world.run(1)
-        world.at("n1").tell_time(True)
         world.at("n1").stamp()
-        world.run(seconds)
         for _ in range(2):
-            world.restart(*sorted(world.replicas), end="crash")
-            assert world.states() == [{"1A": "Ann"}] * size
-        assert ("event=divergence" if seconds and size > 1 else "event=replay_differs") in caplog.text
+            world.restart(*NAMES[:size], end="crash")
+            assert world.states() == [REFUSES] * size
+        reason = world.replicas["n1"].fenced.reason
+        assert "the clock" in reason and ("renew()" in reason) == (size == 3)
+        for name in NAMES[:size]:
+            delete_what_the_refusal_names(world, name)
+        for name in NAMES[:size]:
+            world.start(name)
+        assert world.state(world.leader().node_id) == {}
+
+
+def test_a_lone_replica_refuses_a_changed_past_until_the_old_program_has_stopped_cleanly(tmp_path):
+    with World(tmp_path, Seats, size=1) as world:
+        world.at("n1").sell("1A", "Ann")
+        world.restart("n1", program=Shouting, end="crash")
+        assert world.states() == [REFUSES]
+        for program in (Seats, Shouting):
+            world.restart("n1", program=program)
+            assert world.states() == [{"1A": "Ann"}]
 
 
 def test_a_replica_that_got_a_snapshot_is_no_second_witness_of_its_state(tmp_path):
@@ -74,27 +84,6 @@ def test_a_replica_that_got_a_snapshot_is_no_second_witness_of_its_state(tmp_pat
             world.run(3)
             assert world.states() == [{}] * 3
             world.restart(*NAMES)
-
-
-def test_a_copy_of_one_of_three_states_outvotes_nobody_until_all_have_agreed(tmp_path):
-    with World(tmp_path, Careless) as world:
-        world.at("n1").stamp()
-        world.run(1)
-        for behind, states in (("n3", 2), (None, 1)):
-            stamps = {name: it.state.stamped for name, it in world.machines.items()}
-            behind = behind or next(name for name in NAMES if stamps[name] != stamps["n3"])
-            others = [name for name in NAMES if name != behind]
-            world.stop(behind)
-            world.at(others[0]).echo(1)
-            world.restart(*others)
-            world.start(behind)
-            world.at(behind).echo(1)
-            world.run(3)
-            assert world.states() == [{}] * 3
-            assert len({it.state.stamped for it in world.machines.values()}) == states
-        world.machines["n1"].state.stamped = -1
-        world.at("n2").echo(1)
-        assert world.run_until(lambda: world.replicas["n1"].fenced)
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -159,13 +148,7 @@ def test_each_advice_mends_an_outvoted_replica(tmp_path, advice):
         world.at("n1").echo(1)
         assert world.run_until(lambda: world.replicas["n3"].fenced)
         assert advice in world.replicas["n3"].fenced.reason
-        world.stop("n3")
-        if advice == "renew()":
-            shutil.rmtree(tmp_path / "n3")
-            del world.founders["n3"]
-        world.start("n3")
-        if advice == "renew()":
-            world.finish(world.replicas["n1"].change(Verb.RENEW, "n3"))
+        (world.renew if advice == "renew()" else world.restart)("n3")
         assert world.states() == [{}] * 3
 
 
@@ -176,16 +159,8 @@ def test_the_advice_to_renew_mends_a_replica_that_refuses_its_replay(tmp_path):
         world.program = Shouting  # as if the command read the date
         world.restart("n3", end="crash")
         assert world.state("n3") == REFUSES
-        assert "restart them cleanly" in world.replicas["n3"].fenced.reason
-        for name in ("n1", "n2"):
-            world.restart(name)
-            world.state(name)
-        world.stop("n3")
-        shutil.rmtree(tmp_path / "n3")
-        del world.founders["n3"]
-        world.start("n3")
-        world.state("n1")
-        world.finish(world.replicas["n1"].change(Verb.RENEW, "n3"))
+        assert "renew()" in world.replicas["n3"].fenced.reason
+        world.renew("n3")
         assert world.states() == [{"1A": "Ann"}] * 3
 
 
@@ -201,20 +176,25 @@ def test_the_first_call_does_not_expire_beside_peers_that_never_tell_their_recor
         assert world.at(name, 4).echo(2) == 2
 
 
-@pytest.mark.parametrize(
-    ("first", "second", "end", "warnings"),
-    [
-        (Careless, Shouting, "crash", 3),
-        (Careless, Seats, "stop", 0),
-        (Careless, Careless, "crash", 0),
-        (Seats, Careless, "crash", 0),
-    ],
-)
-def test_only_a_replay_that_cannot_be_compared_gets_a_warning(tmp_path, caplog, first, second, end, warnings):
+def test_a_dropped_import_hides_no_changed_command(tmp_path):
     """This module imports types that the module of `Seats` does not."""
-    with World(tmp_path, first) as world:
+    with World(tmp_path, Careless) as world:
         world.at("n1").sell("1A", "Ann")
         world.run(1)
+        world.restart(*NAMES, program=Shouting, end="crash")
+        assert world.states() == [REFUSES] * 3
+        world.restart(*NAMES, program=Seats)
+        assert world.states() == [{"1A": "Ann"}] * 3
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "end", "warnings"),
+    [(Shouting, Seats, "crash", 3), (Shouting, Seats, "stop", 0), (Seats, Shouting, "crash", 0)],
+)
+def test_only_a_replay_that_cannot_be_compared_gets_a_warning(tmp_path, caplog, first, second, end, warnings):
+    with World(tmp_path, first) as world:
+        world.at("n1").sell("1A", "ANN")
+        world.run(1)
         world.restart(*NAMES, program=second, end=end)
-        assert world.states() == [{"1A": second().written("Ann")}] * 3
-        assert len(re.findall(r"event=replay_unchecked .* lacks ReplicaSettings", caplog.text)) == warnings
+        assert world.states() == [{"1A": "ANN"}] * 3
+        assert len(re.findall(r"event=replay_unchecked .* lacks self.notes", caplog.text)) == warnings

@@ -1,9 +1,10 @@
 """Replicas of a class as production has them, on real directories, in one thread and in simulated time."""
 
+import shutil
 from random import Random
 from unittest.mock import patch
 
-from raft import Fenced, RaftConfig, Replica, ReplicaSettings
+from raft import Fenced, RaftConfig, Replica, ReplicaSettings, Verb
 from raft.rehearsal import Rehearsal
 from raft.replicated.handle import Handle
 from raft.replicated.machine import ObjectMachine
@@ -28,7 +29,7 @@ class World(Rehearsal):
             members=self.members,
             joins=name not in self.founders,
             forwards=True,
-            storage=self.path / name,
+            storage=self.storage(name),
             transport=self.network.transport(),
             settings=self._settings,
             clock=self.clock,
@@ -36,6 +37,9 @@ class World(Rehearsal):
         )
         self.replicas[name]._parts._has_own_transport = True
         return self.replicas[name]
+
+    def storage(self, name):
+        return self.path / name
 
     def step(self):
         """A replica starts over only on a thread and with ZeroMQ, so this world does that for it."""
@@ -63,6 +67,16 @@ class World(Rehearsal):
             getattr(self, end)(name)
         for name in names:
             self.start(name, program)
+
+    def renew(self, name):
+        if name in self.replicas:
+            self.stop(name)
+        shutil.rmtree(self.path / name)
+        self.founders.pop(name, None)
+        leader = self.leader()
+        self.start(name)
+        self.run(0.5)
+        self.finish(leader.change(Verb.RENEW, name))
 
     def snapshot(self, name):
         return self.finish(self.replicas[name].take_snapshot())

@@ -283,7 +283,7 @@ def test_a_rehearsal_finds_a_first_state_that_depends_on_the_hash_seed():
 def test_three_different_states_are_reported(caplog):
     world = Production(Odd)
     world.at("n1").draw()
-    with pytest.raises(NotDeterministic, match="n2, n3"):
+    with pytest.raises(NotDeterministic, match=r"differs from the leader's.*the clock"):
         world.check()
     assert "event=divergence" in caplog.text
 
