@@ -71,6 +71,14 @@ def test_a_dry_run_tells_what_is_there_and_changes_nothing(path: Path) -> None:
     assert (found["damages"], found["fenced"]) == ([], None)
 
 
+@pytest.mark.parametrize("is_marked", [False, True])
+def test_data_that_needs_keys_still_does_afterwards(path: Path, is_marked: bool) -> None:
+    if is_marked:
+        (path / "wal" / "encrypted").touch()
+    recover(path, "--yes")
+    assert (path / "wal" / "encrypted").exists() == is_marked
+
+
 def test_without_a_terminal_it_wants_yes(path: Path) -> None:
     before = data(path)
     assert "--yes" in run("cluster", "recover", path, expect=exit_codes.USAGE).stderr

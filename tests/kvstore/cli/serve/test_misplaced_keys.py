@@ -1,4 +1,4 @@
-"""`assent --keys FILE node` names a client's key, which the node ignores."""
+"""`assent --keys FILE node` names a client's key, which must not leave the node open."""
 
 from __future__ import annotations
 
@@ -11,15 +11,17 @@ from tests.kvstore.node.least_settings import CLUSTER
 
 
 @pytest.mark.parametrize(
-    ("typed", "is_warned"),
-    [("--keys a.key node", True), ("--keys a.key node --keys cluster.key", False), ("node", False)],
+    ("typed", "code"),
+    [("--keys a.key node", 2), ("--keys a.key node --keys cluster.key", 0), ("--keys= node", 0), ("node", 0)],
 )
-def test_a_node_warns_only_if_a_typed_option_leaves_it_without_keys(tmp_path, monkeypatch, typed, is_warned):
+def test_a_node_is_refused_only_if_a_typed_key_file_leaves_it_without_keys(
+    tmp_path, monkeypatch, typed, code
+):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("kvstore.node.node.run_node", lambda *_, **__: 0)
     write_cluster_keys(tmp_path / "cluster.key", keys := ClusterKeys(new_pair()))
     write_client_keys(tmp_path / "a.key", keys.root_client())
     words = [*typed.split(), "--name=n1", "--data-dir=data", f"--cluster={CLUSTER}"]
     done = CliRunner().invoke(cli, words, env={"ASSENT_KEYS": "a.key"})
-    assert done.exit_code == 0, done.output
-    assert ("this node has no keys" in done.stderr) == is_warned
+    assert done.exit_code == code, done.output
+    assert ("before the word `node`" in done.stderr) == bool(code)

@@ -11,7 +11,9 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
 from kvstore.client import Client
+from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
+from tests.harness.waiting import wait_for
 from tests.kvstore.backup.damaged import (
     DAMAGES,
     ENTRIES,
@@ -113,3 +115,13 @@ def test_a_snapshot_with_content_of_a_later_version_is_left_for_that_version(nod
     assert f"the content of {snapshot} (log index 20) has format version {FORMAT_VERSION + 1}" in sentence
     assert "Start this node with the version of Assent that wrote it, or with a later one" in sentence
     assert "remove this member" not in sentence
+
+
+def test_data_that_was_served_with_keys_is_refused_without_them(node: Node, tmp_path: Path) -> None:
+    write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
+    mark = make(node) / "wal" / "encrypted"
+    node.start(keys=str(tmp_path / "cluster.key"))
+    wait_for(mark.exists)
+    node.stop()
+    code, said = node.refused()
+    assert code == 11 and "--keys" in said and f"delete {mark}" in said
