@@ -8,9 +8,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from kvstore.client import Alarm
 from kvstore.http.app import App
 from kvstore.http.request_protection import Protection
-from tests.kvstore.http.fake_nodes import ENDPOINTS, FakeNodes, status_of
+from tests.kvstore.http.fake_nodes import ENDPOINTS, START, FakeNodes, status_of
 
 
 class Reply(NamedTuple):
@@ -99,6 +100,13 @@ def test_the_cluster_is_told_as_json(nodes: FakeNodes) -> None:
     assert asked(nodes, "/api/keys").code == asked(nodes, "/api/keys/value?key=/a").code == 403
     for seconds in ("", "-1", "x", "9" * 400, "²"):
         assert len(json.loads(asked(nodes, f"/api/cluster?seconds={seconds}").text)["rates"]["writes"]) > 0
+
+
+def test_a_page_that_shows_no_keys_shows_no_paths_in_alarms(nodes: FakeNodes) -> None:
+    alarm = Alarm("quota_near", "", "/hush has 9 of 10 keys", START)
+    nodes.statuses[ENDPOINTS[0]] = status_of(1)._replace(alarms=(alarm,))
+    text = asked(nodes, "/api/cluster").text
+    assert "quota_near" in text and "hush" not in text
 
 
 def test_a_node_without_an_answer_is_neither_alive_nor_ready_nor_up(nodes: FakeNodes) -> None:
