@@ -47,7 +47,7 @@ from kvstore.etcd.proto.messages import (
     WatchCreateRequest,
     WatchRequest,
 )
-from kvstore.etcd.services.auth import HASH_GIVEN, USER_NOT_FOUND
+from kvstore.etcd.services.auth import ALWAYS_ENABLED, HASH_GIVEN, USER_NOT_FOUND
 from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
 from kvstore.protocol_codes import KEY_RANGE, READS
@@ -124,6 +124,17 @@ def test_tokens_whose_use_is_remembered_are_few(monkeypatch):
             await log_in(proxy, "ann", "a")
             await proxy.call("KV/Put", PutRequest(key=b"a"))
         assert len(proxy.proxy.logins._used_at) == 2
+
+    with_proxy(scenario)
+
+
+def test_a_proxy_that_always_demands_a_login_refuses_to_disable_it():
+    async def scenario(proxy: CalledProxy) -> None:
+        await add_users(proxy)
+        async with another(proxy, needs_login=True) as closed:
+            for name, password, refusal in ("ann", "a", DENIED), ("root", "r", ALWAYS_ENABLED):
+                await log_in(closed, name, password)
+                assert await closed.refused("Auth/AuthDisable", AuthDisableRequest()) == refusal
 
     with_proxy(scenario)
 

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from kvstore.client.ops.leases import revoke_call
 from kvstore.etcd.proto.messages import CampaignRequest, LockRequest
 from kvstore.etcd.services import contender, lock
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
@@ -59,5 +60,30 @@ def test_after_a_stall_only_a_living_lease_gets_its_turn(monkeypatch, call, is_f
             assert (await client.get("a/2")).version == 1
         else:
             assert answer == (lock.LOCK_LOST if call == "lock" else lock.NOT_LEADER)
+
+    with_proxy(scenario)
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_a_second_stall_that_outlasts_the_lease_grants_nothing(monkeypatch, call):
+    async def scenario(proxy: CalledProxy) -> None:
+        client, now, stalls = proxy.proxy.client, 0.0, [12, 700]
+        take_turn = contender.Contender.take_turn
+
+        def stalled(place):
+            """The answer is true when it is sent, and the lease ends while it is on its way."""
+            nonlocal now
+            yield from take_turn(place)
+            if stalls:
+                seconds = stalls.pop(0)
+                if not stalls:
+                    yield revoke_call(2)
+                now += seconds
+
+        for module in lock, contender:
+            monkeypatch.setattr(module, "monotonic", lambda: now, raising=False)
+        monkeypatch.setattr(contender.Contender, "take_turn", stalled)
+        await client.grant_lease(600, id=2)
+        assert await proxy.refused(*CALLS[call]) == (lock.LOCK_LOST if call == "lock" else lock.NOT_LEADER)
 
     with_proxy(scenario)

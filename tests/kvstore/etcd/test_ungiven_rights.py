@@ -71,6 +71,12 @@ def test_a_certificate_has_a_first_and_a_last_common_name():
     assert names_of("a", "b", "c") == ("a", "c")
 
 
+def test_in_a_directory_name_only_the_last_common_name_counts():
+    path = [[("domainComponent", "org")], [("commonName", "ops")], [("commonName", "intern")]]
+    assert _common_names({"subject": path}) == ("intern", "")
+    assert _common_names({"subject": path[::-1]}) == ("intern", "ops")  # the order of LDAP
+
+
 def test_a_certificate_that_names_two_users_is_refused():
     async def scenario(proxy, root):
         proxy.certified_name, proxy.other_name = "root", "ann"
