@@ -140,14 +140,15 @@ def test_a_wrong_leader_that_has_won_is_taken_back(world, end):
     assert world.states() == [100] * 3
 
 
-def test_a_new_leader_starts_the_wait_anew(world):
-    leader, follower, away = roles(world)
-    world.stop(away)
-    world.at(leader).stamp()
-    world.run(8)
-    world.finish(world.replicas[leader].transfer_leadership(follower))
-    assert not refuse(world, leader, seconds=8)
-    assert refuse(world, leader) and world.state(follower) != REFUSES
+def test_a_new_leader_starts_the_wait_anew(tmp_path):
+    with World(tmp_path, Bank, size=5) as world:
+        first, second, third, *away = roles(world)
+        world.cut_off = set(away)
+        world.at(first).stamp()
+        world.run(7)
+        world.finish(world.replicas[first].transfer_leadership(second))
+        assert not refuse(world, third, seconds=8)
+        assert refuse(world, first, third) and world.state(second) != REFUSES
 
 
 @pytest.mark.parametrize("tells", [False, True])
@@ -169,14 +170,16 @@ def test_a_replica_that_has_refused_answers_no_local_query_while_it_hears_no_lea
         world.at(first, 5).state.local()
 
 
-def test_a_snapshot_from_the_leader_ends_a_refusal(world):
-    cents, leader, first, _ = split(world)
-    world.stop(first)
-    world.at(leader).deposit()
-    world.restart(leader)
-    world.state(leader)
-    world.start(first)
-    assert world.state(first) == cents + 100
+def test_a_snapshot_from_the_leader_ends_a_refusal(tmp_path):
+    with World(tmp_path, Bank, trailing_entries=0) as world:
+        cents, leader, first, _ = split(world)
+        world.stop(first)
+        world.at(leader).deposit()
+        world.run(7)
+        world.snapshot(leader)
+        world.run(1)
+        world.start(first)
+        assert world.state(first) == cents + 100
 
 
 def test_a_follower_serves_without_its_journal_once_the_leader_is_lost(world):
