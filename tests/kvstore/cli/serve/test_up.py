@@ -376,9 +376,10 @@ def test_the_script_of_a_clone_runs_no_file_of_the_working_directory(tmp_path: P
 
 @pytest.mark.full
 @pytest.mark.parametrize("flags", [[], ["--encrypt"]])
-def test_a_cluster_that_ignores_a_key_file_says_so(terminal: Terminal, flags: list[str]) -> None:
+def test_a_key_file_never_leads_to_an_open_cluster(terminal: Terminal, flags: list[str]) -> None:
     write_client_keys(terminal.directory / "a.key", ClientKeys("web", new_pair(), (bytes(32),)))
     process = terminal.start("--keys", "a.key", "up", "--nodes", "1", "--port", str(free_port_for(1)), *flags)
-    line_that_begins(process, "Serving at ")
-    process.terminate()
-    assert ("`up` ignores --keys" in process.communicate(timeout=WAIT_SECONDS)[1]) == (not flags)
+    if flags:
+        line_that_begins(process, "Serving at ")
+    else:
+        assert "up --encrypt" in process.communicate(timeout=WAIT_SECONDS)[1] and process.returncode == 2
