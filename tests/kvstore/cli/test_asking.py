@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+from types import SimpleNamespace
 
 import click
 import pytest
@@ -25,6 +26,7 @@ def type_in(monkeypatch):
         monkeypatch.setattr("sys.stdin", terminal)
         monkeypatch.setattr(asking, "has_terminal", lambda: True)
         monkeypatch.setattr(asking, "COUNTDOWN_SECONDS", 1)
+        monkeypatch.setattr(asking, "time", SimpleNamespace(sleep=lambda _seconds: None))
         yield type_in
 
 
@@ -34,7 +36,7 @@ def test_silence_a_yes_and_the_end_of_the_input_go_on(type_in, text):
     asking.count_down()
 
 
-@pytest.mark.parametrize("text", [b"n\n", b"No\n", b"\n"])
+@pytest.mark.parametrize("text", [b"n\n", b"No\n", b"\n", b"q\n"])
 def test_a_person_declines(type_in, text):
     type_in(text)
     with pytest.raises(click.exceptions.Exit):
@@ -49,8 +51,17 @@ def test_the_next_line_of_a_script_stays_unread(type_in, line):
     assert terminal.readline() == line
 
 
-@pytest.mark.parametrize(("text", "count"), [(b"stop\nn\n", 1), (b"q\n", 1), (b"", 0), (b"yes\n", 0)])
-def test_only_an_answer_that_cannot_be_read_is_told_of_ctrl_c(type_in, capsys, text, count):
+def test_a_longer_line_during_the_countdown_stops_the_command_and_stays_unread(type_in, monkeypatch):
+    terminal = type_in(b"")
+    monkeypatch.setattr(asking, "time", SimpleNamespace(sleep=lambda _seconds: type_in(b"stop\n")))
+    with pytest.raises(click.exceptions.Exit):
+        asking.count_down()
+    os.set_blocking(terminal.fileno(), False)
+    assert terminal.readline() == "stop\n"
+
+
+@pytest.mark.parametrize(("text", "is_offered"), [(b"cd /srv\n", False), (b"yes\n", True)])
+def test_an_answer_is_offered_only_if_it_could_be_read(type_in, capsys, text, is_offered):
     type_in(text)
     asking.count_down()
-    assert capsys.readouterr().err.count("press Ctrl-C to stop") == count
+    assert ("type n" in capsys.readouterr().err) == is_offered
