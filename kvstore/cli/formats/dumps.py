@@ -10,7 +10,7 @@ import binascii
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from kvstore.cli.formats.tree import WHOLE_FILE, Item, normal_prefix
+from kvstore.cli.formats.tree import WHOLE_FILE, Item, check_total, normal_prefix
 from kvstore.errors import TreeError
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def items_of_dump(tree: Any, prefix: str) -> tuple[str, list[Item]] | None:
             pairs = [(row[key].encode(), _decoded(row[value] or "", row[key])) for row in tree]
             # A folder is a key that ends with a slash and has no value.
             pairs = [pair for pair in pairs if pair[1] or not pair[0].endswith(b"/")]
-            return "Consul", _below(root, pairs)
+            return "Consul", below(root, pairs)
     if _is_of_etcd(tree):
         rows = tree.get("kvs") or []
         _check_whole(rows, tree)
@@ -41,7 +41,7 @@ def items_of_dump(tree: Any, prefix: str) -> tuple[str, list[Item]] | None:
             for row in rows
             if not _has_lease(row)
         ]
-        return "etcd", _below(root, pairs)
+        return "etcd", below(root, pairs)
     return None
 
 
@@ -129,5 +129,7 @@ def _decoded(text: Any, where: Any) -> bytes:
         raise TreeError(str(where), "it is not Base64") from None
 
 
-def _below(root: bytes, pairs: list[tuple[bytes, bytes]]) -> list[Item]:
+def below(root: bytes, pairs: list[Item]) -> list[Item]:
+    """Puts the root in front of each key. Raises TreeError if that makes too much."""
+    check_total(sum(len(root) + len(key) + len(value) for key, value in pairs))
     return [(root + b"/" + key.removeprefix(b"/"), value) for key, value in pairs]

@@ -7,9 +7,10 @@ import base64
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
+from kvstore.cli.formats.dumps import below
 from kvstore.cli.formats.tree import WHOLE_FILE, Item, normal_prefix
 from kvstore.errors import TreeError
-from kvstore.protocol.key_paths import SEPARATOR, is_at_or_below
+from kvstore.protocol.key_paths import is_at_or_below
 
 _RANGE: Final = {"revision", "count", "more", "items"}
 _RECORD: Final = {"key", "create_revision", "mod_revision", "version", "lease"}
@@ -47,8 +48,7 @@ def own_dump(tree: Any, prefix: str) -> OwnDump | None:
     root = normal_prefix(prefix).encode()
     if not root or all(is_at_or_below(key, root) for key, _ in items):
         return OwnDump(items, False, left_out)
-    moved = [(root + SEPARATOR + key.removeprefix(SEPARATOR), value) for key, value in items]
-    return OwnDump(moved, True, left_out)
+    return OwnDump(below(root, items), True, left_out)
 
 
 def _rows(tree: Any) -> list[dict[str, Any]] | None:

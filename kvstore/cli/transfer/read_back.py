@@ -37,6 +37,8 @@ def _read(
     """Returns the keys of an import, and, where it matters, those of an import with --keep-types."""
     options = {"multiline": True} if format_name == "ini" and has_several_lines(stored) else {}
     tree = registry.parse(decode(data, "the file"), format_name, **options)
+    if tree == {} and format_name == "toml":
+        return {}, {}
     if format_name in ("json", "yaml"):  # a tree may look like a dump by chance, too
         if (own := own_dump(tree, prefix)) is not None:
             return dict(own.items), {}

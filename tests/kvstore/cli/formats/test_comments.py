@@ -24,7 +24,7 @@ def test_a_file_from_windows_is_read_as_the_option_says(tmp_path, name, encoding
 @BOTH
 def test_without_the_option_the_refusal_names_it(name):
     with pytest.raises(TreeError, match=r"--comments strip.*--comments keep"):
-        parse("PORT=5432 # the port", name)
+        parse("PORT=5432 #the port", name)
 
 
 def test_other_formats_refuse_the_option():
