@@ -69,6 +69,16 @@ def test_a_key_chooses_no_code_and_is_named_once(key: str, capsys: pytest.Captur
     assert f"/app/{key} is left out" in warning and "--allow " in warning
 
 
+def test_a_blank_value_sets_no_variable_and_is_named_once(capsys: pytest.CaptureFixture[str]) -> None:
+    values = {b"db/password": b"null", b"MAIL_ENCRYPTION": b"null"}
+    found = settings(values)
+    for _ in range(2):
+        assert found.read()[1] == {b"MAIL_ENCRYPTION": b"null"}
+    [warning] = capsys.readouterr().err.splitlines()
+    assert "--allow DB_PASSWORD" in warning
+    assert settings(values, "DB_PASSWORD").read()[1][b"DB_PASSWORD"] == b"null"
+
+
 @pytest.mark.full
 def test_a_command_keeps_its_path_unless_a_key_may_set_it(nodes: ProcessCluster) -> None:
     with Client(nodes.endpoints, timeout_seconds=WAIT_SECONDS) as client:

@@ -7,6 +7,7 @@ import json
 import subprocess
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import yaml
@@ -183,6 +184,60 @@ def test_keys_of_several_levels_are_exported_with_the_names_of_run(store: Store)
     store.take('{"db-host": "i"}', "json")
     refused = run(store.cluster, "export", "/p", "--format", "env", expect=exit_codes.BAD_TREE)
     assert "would both be DB_HOST" in refused.stderr
+
+
+@pytest.mark.parametrize(("text", "key"), [("db:\n  password:", "db/password"), ("password:", "password")])
+def test_a_blank_value_is_exported_as_no_variable(store: Store, text: str, key: str) -> None:
+    store.take(f"MAIL: null\n{text}\n", "yaml")
+    exported = run(store.cluster, "export", "/p", "--format", "env")
+    assert exported.stdout == "MAIL=null\n" and f"left out /p/{key}" in exported.stderr
+
+
+# ---- limits
+
+
+@pytest.mark.parametrize(
+    ("format_name", "text", "words"),
+    [
+        ("json", json.dumps({"n" * 100: [0] * 10}), ()),
+        ("json", json.dumps({"n": "é" * 500}), ()),
+        ("json", json.dumps([{"key": "k", "flags": 0, "value": ""}] * 10), ("--prefix", "/" + "p" * 100)),
+        ("toml", "a = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]", ("--prefix", "/" + "p" * 100)),
+        # These two stop before their last line, which has another fault.
+        ("yaml", f"a: &a {'x' * 100}\nb: [{'*a, ' * 10}]\nb: twice", ()),
+        ("env", f"A={'x' * 100}\n" + "".join(f"B{at}=$A\n" for at in range(10)) + "C", ("--expand",)),
+    ],
+    ids=lambda each: str(each)[:8],
+)
+def test_the_limit_of_an_import_counts_what_the_file_stands_for(
+    store: Store, monkeypatch: pytest.MonkeyPatch, format_name: str, text: str, words: tuple[str, ...]
+) -> None:
+    monkeypatch.setattr("kvstore.cli.formats.tree.MAX_BYTES", 1000)
+    assert "1 GiB" in store.take(text, format_name, *words, expect=exit_codes.BAD_TREE) and not store.values
+
+
+def test_a_lack_of_memory_is_named(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvstore.cli.transfer.from_file.flatten", Mock(side_effect=MemoryError))
+    assert "import it in parts" in store.take("a = 1", "toml", expect=exit_codes.REFUSED)
+
+
+@pytest.mark.parametrize("form", ["{} = 1", "[{}]", "[[{}]]", "a = {{{} = 1}}"])
+@pytest.mark.parametrize("part", ["b", ' "b.c" ', "'\"'"])
+def test_a_name_of_toml_has_at_most_100_parts(store: Store, form: str, part: str) -> None:
+    dots = ".".join("x" * 200)
+    first = f'''# {dots}\nx = ["\\"{dots}", '{dots}', """\n"{dots}"""", \'\'\'\n{dots}\'\'\']\n'''
+    said = store.take(first + form.format(".".join([part] * 101)), "toml", expect=exit_codes.BAD_TREE)
+    assert "line 5: a name has more than 100 dotted parts" in said
+    store.take(first + form.format(".".join([part] * 100)), "toml")
+
+
+@pytest.mark.parametrize("text", ["", "# nothing yet\n"])
+def test_an_empty_toml_file_stores_nothing(store: Store, text: str) -> None:
+    run(store.cluster, "put", "/p", "{}")
+    assert "would not give back" in run(store.cluster, "export", "/p", "--format", "toml").stderr
+    run(store.cluster, "put", "/p", "mine")
+    store.take(text, "toml")
+    assert store.values == {"": "mine"}
 
 
 # ---- values of several lines in INI
