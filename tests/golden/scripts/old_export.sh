@@ -5,5 +5,5 @@ if [ "$RUN" = 1 ]; then
   assent put /app/brokers/2 new
 fi
 assent put /app/level wrong
-assent import saved.json --prefix /app
+assent import saved.json --prefix /app --keep-numbered
 test "$(assent export /app | tr -d ' \n')" = '{"brokers":["old","old","new"],"level":"old"}'
