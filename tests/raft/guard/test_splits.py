@@ -204,6 +204,24 @@ def test_one_of_two_members_is_replaced_since_a_renewal_lacks_its_majority(tmp_p
         assert world.states() == [cents] * 2
 
 
+@pytest.mark.parametrize("end", ["stop", "crash"])
+def test_the_right_one_of_two_members_is_recovered_after_a_wrong_leader(tmp_path, end):
+    with World(tmp_path, Bank, size=2) as world:
+        leader, follower = roles(world)
+        world.restart(leader, program=Dearer)
+        while roles(world)[0] != leader:
+            world.restart(follower)
+        world.at(leader).deposit()
+        assert refuse(world, follower, seconds=12)
+        (path,) = re.findall(r"stop both, delete (\S+), recover", world.replicas[follower].fenced.reason)
+        getattr(world, end)(leader)
+        world.stop(follower)
+        Path(path).unlink()
+        recover(world.path / follower, {follower: f"memory://{follower}"})
+        world.start(follower, Bank)
+        assert world.state(follower) == 100
+
+
 def test_a_replica_with_a_custom_storage_is_replaced_under_a_new_name(tmp_path):
     with OwnStorage(tmp_path, Bank) as world:
         cents, _, first, second = split(world)
