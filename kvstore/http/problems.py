@@ -124,6 +124,9 @@ def _seen(
     if len(waiting) == len(heard) and not any(status.has_seeds for status in heard.values()):
         yield "no_cluster", "", "", 0.0
         return
+    # The reasons are hidden from visitors who have not logged in, and the command is not.
+    if all(REMEDIES["no_cluster"].command in status.waits_for for status in heard.values()):
+        yield "no_cluster", "", "", 0.0
     hears = {
         node.name: node.metrics.get("peer_reachable", {})
         for node in nodes

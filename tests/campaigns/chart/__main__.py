@@ -36,6 +36,7 @@ STORIES = {
     "small": kubernetes_stories.small,
     "moment": kubernetes_stories.moment,
     "upgrade": upgrade_stories.FromTheLastRelease,
+    "no-archive": upgrade_stories.without_an_archive,
     "growth": upgrade_stories.growth,
     "dependency": kubernetes_stories.dependency,
     "backups": restore_stories.Backups,

@@ -1,6 +1,7 @@
 """One namespace with Assent in it, as its operator and a program that writes there see it."""
 
 import json
+import re
 import shlex
 from itertools import pairwise
 from pathlib import Path
@@ -127,6 +128,24 @@ class Installation:
         self.run(f"kubectl delete pod {' '.join(pods)} --wait=false")
         wait_long_for("new pods", lambda: all(self.pod(name).uid != uid for name, uid in uids.items()))
         self.await_voters(voters)
+
+    def lose_all_volumes_and_wait(self):
+        """Checks that three nodes without an archive begin no cluster, and say which command does."""
+        pods, uids = [f"assent-{number}" for number in range(3)], self.uids()
+        self.run("kubectl delete pvc --selector app=assent --wait=false")
+        self.run(f"kubectl delete pod {' '.join(pods)} --wait=false")
+        wait_long_for("new pods", lambda: not set(uids) & set(self.uids()))
+        self.check_that_nodes_wait()
+
+    def check_that_nodes_wait(self):
+        def all_ask():
+            container = self.pod("assent-0").container
+            told = container.run(["assent", "status"]).stderr if container else ""
+            return len(set(re.findall(r"(assent-\d) is empty.*assent cluster init", told))) == 3
+
+        wait_long_for("three nodes that hear each other, and name the command", all_ask)
+        put = ["assent", "--timeout", "20", "put", "/second", "cluster"]  # longer than a founding takes
+        assert self.pod("assent-0").container.run(put).returncode and all_ask()
 
     def uids(self):
         return [self.pod(f"assent-{number}").uid for number in range(3)]

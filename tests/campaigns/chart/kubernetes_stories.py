@@ -128,6 +128,7 @@ def first(own):
         assert own.assent("get /greeting") == "hello\n"
         own.await_voters(3)
         assert not own.get("roles")["items"], "the Jobs keep their rights"
+        assert not own.get("secret assent-founding").get("data"), "the nodes may still begin empty"
         return "hello"
 
     def the_commands_of_the_notes():

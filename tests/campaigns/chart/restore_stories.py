@@ -21,7 +21,7 @@ class Backups:
         }
 
     def __iter__(self):
-        yield self.all_volumes_are_lost_and_an_upgrade_replaces_the_users
+        yield self.all_volumes_are_lost_and_the_nodes_wait_for_the_command
         yield self.a_plain_backup_is_restored
         yield self.an_encrypted_backup_is_restored
 
@@ -60,16 +60,16 @@ class Backups:
         own.run("kubectl delete pod writer")
         return written
 
-    def all_volumes_are_lost_and_an_upgrade_replaces_the_users(self):
+    def all_volumes_are_lost_and_the_nodes_wait_for_the_command(self):
         own = self.own
         own.engine.on_own_machine("assent snapshot new-key backups.key")
         key = own.engine.user_folder / "backups.key"
         own.run(f"kubectl create secret generic encryption --from-file=encryption.key={key}")
         assert "not encrypted" in self._type("helm install assent deploy/helm --values values.yaml")
         self._plain = self._back_up("plain")
-        own.run("kubectl delete pvc --selector app=assent --wait=false")
-        own.replace_pods(["assent-0", "assent-1", "assent-2"], 3)
-        own.run(UPGRADE)
+        own.lose_all_volumes_and_wait()
+        own.type(example(REFERENCE, "cluster init"))
+        own.await_voters(3)
         assert "only a new installation" in own.refusal(f"{UPGRADE} --set restoreFrom={self._plain}")
         assert self._plain.removeprefix("/backup/") in own.type("kubectl exec assent-backup -- ls -l /backup")
         return self._plain

@@ -100,6 +100,35 @@ class FromTheLastRelease:
         return self._await_backups()
 
 
+def without_an_archive(own):
+    """The last release's nodes would begin empty. After the upgrade, nothing but the command lets them."""
+
+    def the_last_release_is_upgraded():
+        own.run(f"helm install assent {last_chart(own.engine)} --set image=assent:last")
+        own.assent("put /state old")
+        own.run(f"{UPGRADE} --set image=assent --wait")
+        own.await_voters(3)
+        assert own.assent("get /state") == "old\n"
+        return "with its data"
+
+    def all_volumes_are_lost_and_an_upgrade_founds_nothing():
+        own.lose_all_volumes_and_wait()
+        assert own.plane.attempt(f"{UPGRADE} --timeout 40s").returncode  # its last Job waits for a cluster
+        own.run("kubectl delete job assent-finish")
+        own.lose_all_volumes_and_wait()  # new pods would read a permission
+        return "the nodes wait"
+
+    def the_command_of_the_reference_begins_anew():
+        own.type(example(REFERENCE, "cluster init"))
+        own.await_voters(3)
+        own.assent("put /state new")
+        return "three voters"
+
+    yield the_last_release_is_upgraded
+    yield all_volumes_are_lost_and_an_upgrade_founds_nothing
+    yield the_command_of_the_reference_begins_anew
+
+
 def last_chart(engine):
     """Returns the folder of the last release's chart. Its image is assent:last."""
     old = engine.directory / "images/last"
@@ -142,10 +171,12 @@ def growth(own):
         given = "--set image=assent:last,voters=1,users.shop.write={/shop}"
         own.run(f"helm install assent {last_chart(own.engine)} {given}")
         own.start_writer("assent:last")
+        own.run(UPGRADE)  # this chart gives the nodes another variable
+        own.await_voters(1)
         uid = own.pod("assent-0").uid
         own.run(f"{UPGRADE} --set users.later.operate=true")
         assert own.get("secret assent-user-later") and own.pod("assent-0").uid == uid
-        return "and restarts no node"
+        return "and a new user restarts no node"
 
     def the_key_files_of_the_last_release_are_renewed():
         own.run(f"{UPGRADE} --set image=assent,voters=3")

@@ -54,6 +54,7 @@ class Image:
         yield self.a_stop_right_after_the_start_is_not_lost
         yield self.any_user_keeps_its_data_in_a_volume
         yield self.the_lines_for_a_machine_of_your_own
+        yield self.its_variables_do_not_override_a_file_on_an_empty_volume
 
     def the_line_of_the_page_builds_it(self):
         self._shell = reader(self._lab)
@@ -116,13 +117,26 @@ class Image:
         shell.run(""". venv/bin/activate && cd "$(mktemp --directory)"
             assent keys new --endpoints tcp://10.1.0.1:7001 && ip address replace 10.1.0.1/32 dev lo
             install -D ~/assent/deploy/systemd/node.env /etc/assent/node.env
-            sed --in-place '/^ASSENT_SEEDS/s/=.*/=10.1.0.1/; /^ASSENT_NO_FOUNDING/d' /etc/assent/node.env""")
+            sed --in-place '/^ASSENT_SEEDS/s/=.*/=10.1.0.1/' /etc/assent/node.env""")
         shell.run(block(PAGE, "--network host"))
+        shell.run(block(PAGE, "cluster init"))
         shell.run("assent --keys root.key --timeout 120 put /greeting hello")
         wait_for_health(shell, "assent")
         shell.sees(PAGE, "docker inspect")
         assert stop(shell, "assent") == "0"
-        return "an encrypted node"
+        shell.run(f"docker volume rm assent\n{block(PAGE, '--network host')}")
+        shell.wait_until("docker logs assent 2>&1 | grep 'assent cluster init'")
+        assert shell.attempt("assent --keys root.key --timeout 15 put /greeting again").returncode
+        assert stop(shell, "assent") == "0"
+        return "an encrypted node, which waits on a new volume"
+
+    def its_variables_do_not_override_a_file_on_an_empty_volume(self):
+        settings = 'name = "n1"\ncluster = "n1=tcp://127.0.0.1:7101"\ninsecure = true\ndata_dir = "/mine"\n'
+        self._shell.write("/etc/node.toml", settings)
+        line = "docker run --rm --volume /etc/node.toml:/node.toml:ro assent node --config /node.toml"
+        done = self._shell.attempt(f"chmod a+r /etc/node.toml; timeout 120 {line}")
+        assert done.returncode == 2 and "ASSENT_DATA_DIR=/data" in done.stderr, done
+        return "the node refuses to start"
 
 
 class Compose:

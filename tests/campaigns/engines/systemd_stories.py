@@ -122,11 +122,12 @@ class ThreeMachines:
             elif info == "sh nodes":
                 for node in self._nodes:
                     node.run(text.replace("i=1", f"i={node.name[1]}", 1))
-                self._wait_for_all()
             elif info == "sh n1":
                 self._nodes[0].run(text + ("\nflock data/lock true" if "kill" in text else ""))
             elif info == "sh workstation":
                 shown += self._desk.run(text)
+                if "cluster init" in text:
+                    self._wait_for_all()
         for line in ("/app/greeting\nhello", "assent_raft_has_leader 1.0", "saved 1 key .*", "still here"):
             assert re.search(f"^{line}$", shown, re.MULTILINE), shown
         self._has_certificate = True
@@ -202,9 +203,10 @@ class ThreeMachines:
     def nodes_without_data_found_no_empty_cluster(self):
         lose_all_data(self._nodes)
         for node in self._nodes:
-            wait_for_line(node, "assent", "no-founding", this_start(node))
+            wait_for_line(node, "assent", "assent cluster init", this_start(node))
             assert "waits for its cluster" in node.run("systemctl status assent")
-        assert self._desk.attempt("assent put /new yes").returncode
+        self._desk.wait_until("assent status 2>&1 | grep 'assent cluster init'")
+        assert self._desk.attempt("assent --timeout 30 put /new yes").returncode
         return "they wait"
 
     def they_restore_the_archive(self):
@@ -256,8 +258,8 @@ def found_a_cluster(machine):
     machine.run(f"cd source\n{block(PAGE, '-m venv')}")
     make_keys(machine)
     fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
-    machine.run(f"{block(PAGE, 's/true/false/')}\nassent --timeout 120 put /first {SECRET}")
-    fill_in(machine, "node.env", ASSENT_NO_FOUNDING="true")
+    machine.run(block(PAGE, "/etc/assent/ && systemctl enable"))
+    machine.run(f"{block(PAGE, 'cluster init')}\nassent --timeout 120 put /first {SECRET}")
 
 
 def from_the_last_release(root, lab):
@@ -314,6 +316,14 @@ def new_cluster(root, lab):
         found_a_cluster(machine)
         return "of one node"
 
+    def without_its_data_and_an_archive_the_node_waits():
+        machine.run(f"systemctl stop assent; mv {DATA} {DATA}.away; systemctl start assent")
+        wait_for_line(machine, "assent", "assent cluster init", this_start(machine))
+        assert machine.attempt("assent --timeout 15 put /new yes").returncode
+        machine.run(f"systemctl stop assent; rm --recursive {DATA}; mv {DATA}.away {DATA}")
+        assert machine.run("systemctl start assent; assent --timeout 120 get /first") == f"{SECRET}\n"
+        return "and serves when the data is back"
+
     def its_ports_have_tls_after_a_reboot():
         machine.run(f"""{block(GUIDE, "openssl req -x509")}
             cp ca.pem /etc/assent; cp n1.pem /etc/assent/etcd.pem
@@ -351,6 +361,7 @@ def new_cluster(root, lab):
 
     return (
         the_page_founds_a_cluster,
+        without_its_data_and_an_archive_the_node_waits,
         its_ports_have_tls_after_a_reboot,
         the_node_restores_an_archive_from_a_bucket,
     )

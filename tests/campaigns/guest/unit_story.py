@@ -33,7 +33,8 @@ class Unit:
         guest = self._guest
         guest.run("cat >> /etc/assent/node.env", given=SETTINGS.encode())
         guest.run(f"""cd /source; assent keys new --endpoints tcp://{ADDRESS}:7001
-            {block("docs/deployment.md", "s/true/false/")}
+            {block("docs/deployment.md", "/etc/assent/ && systemctl enable")}
+            {ASSENT} cluster init
             mkfs.xfs -q /dev/vdb; mount /dev/vdb /mnt; sync""")
         Path("root.key").touch(0o600)
         Path("root.key").write_text(guest.run("cat /source/root.key"))
