@@ -87,7 +87,7 @@ def test_the_settings_fit_each_of_three_machines(tmp_path: Path) -> None:
     node = load_settings(flags, written)
     assert node.seeds == tuple(f"tcp://10.0.0.{number}:7101" for number in "123")
     assert (node.name, node.peer) == (socket.gethostname().partition(".")[0], "tcp://0.0.0.0:7101")
-    assert node.no_founding, "a reader with a cluster elsewhere would get an empty one"
+    assert node.awaits_init, "a reader with a cluster elsewhere would get an empty one"
 
 
 def test_the_settings_for_a_restore_allow_it_and_never_an_empty_cluster(tmp_path: Path) -> None:

@@ -60,6 +60,8 @@ class Operator:
         assert self.run("n1", make_keys)[0] == 0
         nodes = [self.start_node(name, start_node) for name in NAMES]
         for command in others:
+            if "cluster init" in command and not self.lab.is_isolated:
+                continue  # nodes on loopback need none
             code, output = self.run("n2", command)
             assert code == 0, f"{command}: {output}"
         return nodes

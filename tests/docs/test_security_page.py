@@ -7,11 +7,11 @@ import pytest
 from tests.docs.hosts import NAMES, Operator, commands_of
 from tests.lab.hosts import Lab
 
-MAX_COMMANDS = 6
+MAX_COMMANDS = 7
 
 
 @pytest.mark.full
-def test_three_machines_take_six_commands(tmp_path):
+def test_three_machines_take_seven_commands(tmp_path):
     assert len(commands_of("security.md")) - 1 + len(NAMES) <= MAX_COMMANDS  # each host starts a node
     with Lab(tmp_path / "lab", NAMES) as lab:
         operator = Operator(lab, tmp_path)

@@ -177,6 +177,13 @@ def test_nodes_without_a_cluster_wait_to_be_added_or_for_all():
     assert found.command == "assent member add n4 tcp://10.0.0.4:7101"
 
 
+@pytest.mark.parametrize(("reason", "asks"), [("run `assent cluster init`", True), ("it restores", False)])
+def test_the_page_shows_the_command_that_nodes_with_seeds_wait_for(reason, asks):
+    empty = {"leader": None, "role": "waiting", "member": "waiting", "members": {}, "has_seeds": True}
+    commands = [found.command for found in problems([node("n1", NOW, **empty, waits_for=reason)], NOW)]
+    assert commands == ["assent cluster init"] * asks + ["assent status"]
+
+
 @pytest.mark.parametrize("alarms", [(), (Alarm("refused", "n3", "n1 ignores n3", 5),)])
 def test_a_member_that_lost_its_disk_is_to_be_replaced_not_added(alarms):
     lost = node("n3", NOW, leader=None, member="waiting", refused_by={"n1": "another disk"}, alarms=alarms)

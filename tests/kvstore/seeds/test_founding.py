@@ -66,6 +66,33 @@ def test_a_node_says_why_it_founds_nothing(seen, reason):
     assert reason in decide(seen).reason
 
 
+def test_founders_that_await_the_command_promise_once_any_node_has_it():
+    asked = {"awaits_init": True}
+    assert isinstance(decide(view(A, B, C, **asked)), Wait)
+    assert isinstance(decide(view(B, A.promising(PLAN), C, **asked)), Wait)
+    assert decide(view(A._replace(is_init=True), B, C, **asked)) == Promise(PLAN)
+    assert decide(view(A, B, C._replace(is_init=True), **asked)) == Promise(PLAN)
+    assert "waits for c" in decide(view(A._replace(is_init=True), B, **asked)).reason
+    assert isinstance(decide(view(*(each.promising(PLAN) for each in (A, B, C)), **asked)), Found)
+
+
+@pytest.mark.parametrize(
+    ("seen", "reason"),
+    [
+        (view(A, B, C), "volume is mounted"),
+        (view(A, B, C, listened_seconds=0), "volume is mounted"),
+        (view(A, B), "waits for c"),
+        (view(A, named=(), is_list=True, at_seeds={"tcp://b:7101": [""]}), "waits for b:7101"),
+        (view(empty("d", 4), A, B, C), "no founder"),
+        (view(A, B, C, named=()), "many hosts"),
+    ],
+)
+def test_a_node_that_awaits_the_command_names_it_beside_any_other_reason(seen, reason):
+    waits = decide(seen._replace(awaits_init=True))
+    assert reason in waits.reason and waits.reason.count("`assent cluster init`") == 1
+    assert waits.needs_operator
+
+
 def test_the_very_first_start_listens_briefly_and_still_yields_to_data():
     first = view(A, B, C, listened_seconds=1, is_first_start=True)
     assert decide(first) == Promise(PLAN)

@@ -234,6 +234,8 @@ def test_a_name_that_is_there_twice_is_a_mistake(cluster: Pretended) -> None:
 
 # ---- cluster init ----
 
+IMPATIENT_INIT = "--timeout=0.1", "cluster", "init"  # which hardly waits for silent endpoints
+
 
 def test_init_begins_with_the_first_by_name_and_adds_the_others(cluster: Pretended) -> None:
     cluster.statuses = {ENDPOINTS[number - 1]: status_of(number) for number in (1, 2, 3)}
@@ -247,14 +249,14 @@ def test_init_adds_the_others_also_if_one_cannot_be_added(cluster: Pretended) ->
     cluster.statuses = {ENDPOINTS[0]: status_of(1)}
     cluster.failures_of["n2"] = ChangeUnfinished("n2 will vote once caught up")
     members = ",".join(f"n{number}={peer}" for number, peer in enumerate(PEERS, 1))
-    shown = run(cluster, "cluster", "init", "--cluster", members, expect=exit_codes.OUTCOME_UNKNOWN)
+    shown = run(cluster, *IMPATIENT_INIT, "--cluster", members, expect=exit_codes.OUTCOME_UNKNOWN)
     assert "n2 will vote" in shown.stderr
     assert [asked[1] for asked in cluster.asked[2:]] == ["n2", "n3"]
 
 
 def test_init_with_a_list_needs_the_first_of_it_only(cluster: Pretended) -> None:
     cluster.statuses = {ENDPOINTS[0]: status_of(1)}
-    run(cluster, "cluster", "init", "--cluster", f"n2={PEERS[1]},n1={PEERS[0]}")
+    run(cluster, *IMPATIENT_INIT, "--cluster", f"n2={PEERS[1]},n1={PEERS[0]}")
     assert [asked[0] for asked in cluster.asked] == ["initialise", "members", "add_member"]
 
 
@@ -264,7 +266,8 @@ def test_init_asks_again_with_its_nonce_if_the_node_begins_for_another_meanwhile
 ) -> None:
     cluster.statuses = {ENDPOINTS[0]: status_of(1)}
     cluster.failures = [lost, lost, ChangeRefused("n1 is of cluster 00ff already", "already_initialised")]
-    shown = run(cluster, "cluster", "init", "--cluster", f"n1={PEERS[0]}", expect=exit_codes.REFUSED)
+    words = f"--endpoints={ENDPOINTS[0]}", "cluster", "init", "--cluster", f"n1={PEERS[0]}"
+    shown = run(cluster, *words, expect=exit_codes.REFUSED)
     assert "already" in shown.stderr
     assert [asked[0] for asked in cluster.asked] == ["initialise"] * 3
     assert len({asked[2] for asked in cluster.asked}) == 1
@@ -288,14 +291,37 @@ def test_init_is_refused_where_it_might_begin_twice_or_half(
     cluster: Pretended, statuses: list[NodeStatus], words: list[str], said: str
 ) -> None:
     cluster.statuses = {status.client_endpoint: status for status in statuses}
-    assert said in run(cluster, "cluster", "init", *words, expect=exit_codes.REFUSED).stderr
+    assert said in run(cluster, *IMPATIENT_INIT, *words, expect=exit_codes.REFUSED).stderr
     assert cluster.asked == []
+
+
+def listing(number: int) -> NodeStatus:
+    """A node that has --cluster with all three."""
+    return status_of(number)._replace(peer_endpoints={f"n{n}": peer for n, peer in enumerate(PEERS, 1)})
+
+
+def test_init_needs_all_nodes_of_their_list(cluster: Pretended) -> None:
+    cluster.statuses = {ENDPOINTS[0]: listing(1), ENDPOINTS[1]: listing(2)}
+    two = f"--endpoints={ENDPOINTS[0]},{ENDPOINTS[1]}"
+    assert "also names n3" in run(cluster, two, "cluster", "init", expect=exit_codes.REFUSED).stderr
+    assert cluster.asked == []
+
+
+def test_init_waits_for_nodes_that_start_and_begins_with_one_that_may_lead(
+    cluster: Pretended, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started = dict(zip(ENDPOINTS, (listing(1)._replace(priority=0), listing(2), listing(3)), strict=True))
+    answers = iter([dict.fromkeys(ENDPOINTS), started])
+    monkeypatch.setattr(cluster, "status_all", lambda timeout_seconds: next(answers))
+    run(cluster, "cluster", "init")
+    assert cluster.asked[0][:2] == ("initialise", ENDPOINTS[1])
+    assert [asked[1:3] for asked in cluster.asked[2:]] == [("n1", PEERS[0]), ("n3", PEERS[2])]
 
 
 def test_init_wants_endpoints_with_its_names(cluster: Pretended) -> None:
     cluster.statuses = {ENDPOINTS[0]: status_of(1)}
     for members in ("n1", "n1=", "n1=tcp://h:1,n1=tcp://h:2"):
-        said = run(cluster, "cluster", "init", "--cluster", members, expect=exit_codes.USAGE).stderr
+        said = run(cluster, *IMPATIENT_INIT, "--cluster", members, expect=exit_codes.USAGE).stderr
         assert f"--cluster: {members!r}: expected" in said
     assert cluster.asked == []
 
