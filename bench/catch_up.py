@@ -29,7 +29,7 @@ from bench.harness import Row, data_directory, end_orderly, exit_code, keep_byte
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import etcd_version, find_etcd
 from tests.harness.process_cluster import ClusterFailed
-from tests.lab.hosts import Lab
+from tests.lab.hosts import FOUNDS_UNASKED, Lab
 from tests.lab.switch import Settings
 
 ROUND_TRIP_MS = 35.0
@@ -63,7 +63,7 @@ class Site:
 
     def start(self, name: str) -> None:
         flags = self._etcd_flags(name) if self._etcd else self._assent_flags(name)
-        program = [str(self._etcd)] if self._etcd else [*_ASSENT, "node"]
+        program = [str(self._etcd)] if self._etcd else [*FOUNDS_UNASKED, *_ASSENT, "node"]
         command = [*program, *(f"{flag}={value}" for flag, value in flags.items())]
         command += [] if self._etcd else ["--insecure"]
         self._processes[name] = self._lab.hosts[name].start(command, self._directory / f"{name}.log")

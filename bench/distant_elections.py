@@ -26,7 +26,7 @@ from statistics import median
 from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
 from bench.machine_description import machine
 from tests.harness.process_cluster import ClusterFailed
-from tests.lab.hosts import Lab
+from tests.lab.hosts import FOUNDS_UNASKED, Lab
 from tests.lab.switch import Settings
 
 PAUSES, PAUSE_SECONDS = 30, 0.3
@@ -69,7 +69,8 @@ class FarCluster:
             "--client": f"tcp://{host.address}:7001",
             "--watch": f"tcp://{host.address}:7201",
         }
-        command = [sys.executable, "-m", "kvstore.cli", "node", "--insecure", *self._arguments]
+        command = [*FOUNDS_UNASKED, sys.executable, "-m", "kvstore.cli", "node", "--insecure"]
+        command += self._arguments
         command += [word for pair in flags.items() for word in pair]
         self._processes[name] = host.start(command, self._log(name))
 

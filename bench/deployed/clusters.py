@@ -50,7 +50,12 @@ class Cluster:
     def _start(self, number: int, command: Sequence[object]) -> None:
         with (self.directory / f"n{number}.log").open("w") as log:
             started = self.hosts[number - 1].running(
-                command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                # Unlike `assent cluster init`, this also bootstraps the releases that are compared.
+                ["env", "ASSENT_NO_FOUNDING=false", *command],
+                cwd=self.directory,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
             )
             self._servers.append(self._stack.enter_context(started))
 

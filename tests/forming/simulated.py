@@ -79,6 +79,7 @@ class SimulatedWorld(World):
             "snapshot_interval_entries": 50,
             "trailing_entries": 5,
         }
+        usual["awaits_init"] = not (self.founds_unasked or (usual | settings)["restore_from"])
         peer, client, watch = (f"tcp://{machine.address}:{port}" for port in (7101, 7001, 7201))
         machine.settings = NodeSettings(
             data_dir=DATA, peer=peer, client=client, watch=watch, cluster={}, cluster_id=0, **usual | settings
@@ -240,6 +241,9 @@ class SimulatedWorld(World):
         assert self.ask(Initialise(self.rng.randbytes(16)), name)[0] == protocol.OK
         self.until("the founders have promised", lambda _: all(self._has_promised(each) for each in THREE))
 
+    def try_init(self, name: str) -> None:
+        self._send(self.machines[name], protocol.ADMIN, encode_admin(Initialise(self.rng.randbytes(16))))
+
     def _has_promised(self, name: str) -> bool:
         machine = self.machines[name]
         return machine.serves or (
@@ -271,6 +275,9 @@ class SimulatedWorld(World):
             self._writes[b"/%d" % next(self._numbers)] = self._send(leader, protocol.WRITE, opening), False
         self.schedule.run_until(self.schedule.now + STEP_SECONDS)
         return STEP_SECONDS
+
+    def forget_writes(self) -> None:
+        self._acknowledged.clear()
 
     def check_writes(self) -> None:
         self._writes.clear()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.forming.world import NAMES, THREE, Seen, World
+from tests.forming.world import INIT, NAMES, THREE, Seen, World
 
 FIVE = NAMES[:5]
 
@@ -36,6 +36,44 @@ def two_are_wiped_while_the_third_is_cut_off(world: World) -> None:
     world.swap_volume(wiped[0], volume)
     world.start(wiped[0])
     world.settle(THREE)
+
+
+def all_volumes_are_missing_and_return(world: World) -> None:
+    world.is_one_name, world.founders = world.rng.choice([(False, ()), (True, THREE)])
+    begin(world)
+    for name in THREE:
+        world.kill(name)
+    volumes = {name: world.swap_volume(name) for name in THREE}
+    world.start_in_any_order(THREE)
+    world.stay_empty(THREE, INIT)
+    for name in THREE:
+        world.kill(name)
+        world.swap_volume(name, volumes[name])
+    begin(world)
+
+
+def the_founders_are_wiped_while_the_other_voters_serve(world: World) -> None:
+    """Both founders are empty and hear no data, which is all that a founding needs but for the command."""
+    founders = NAMES[:2]
+    world.is_one_name, world.founders = True, founders
+    world.start_in_any_order(FIVE, voters=5)
+    world.settle(FIVE)
+    world.cut_off(*founders)
+    world.wipe(*founders)
+    world.start_in_any_order(founders, voters=5)
+    world.stay_empty(founders, INIT)
+    world.cut_off()
+    world.settle(FIVE)
+
+
+def all_are_wiped_and_begin_anew_when_asked(world: World) -> None:
+    begin(world)
+    world.wipe(*THREE)
+    world.start_in_any_order(THREE)
+    world.stay_empty(THREE, INIT)
+    world.give_up_the_data()
+    world.settle(THREE)
+    assert len(world.clusters) == 2
 
 
 def all_are_wiped_twice_with_an_archive(world: World) -> None:
@@ -98,14 +136,14 @@ def the_name_server_answers_in_part(world: World) -> None:
     """New nodes see only each other, as when a name server has not yet heard of the others."""
     world.is_one_name = True
     world.start_in_any_order(THREE)
-    world.stay_empty(THREE, "assent cluster init", seconds=6)
+    world.stay_empty(THREE, INIT, seconds=6)
     world.init(world.rng.choice(THREE))
     world.settle(THREE)
     new = NAMES[3:]
     world.hide(*THREE)
     world.cut_off(*new)
     world.start_in_any_order(new)
-    world.stay_empty(new, "assent cluster init")
+    world.stay_empty(new, INIT)
     world.cut_off()
     world.settle(THREE, new)  # the members find the new ones, though these do not find them
 
@@ -174,6 +212,9 @@ STORIES = {
     for story in (
         one_disk_is_wiped,
         two_are_wiped_while_the_third_is_cut_off,
+        all_volumes_are_missing_and_return,
+        the_founders_are_wiped_while_the_other_voters_serve,
+        all_are_wiped_and_begin_anew_when_asked,
         all_are_wiped_twice_with_an_archive,
         a_replaced_volume_returns,
         data_is_damaged,

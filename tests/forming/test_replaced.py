@@ -93,16 +93,18 @@ def test_a_namesake_takes_a_stopped_members_place_only_when_asked(world, name):
 
 
 def test_too_few_founders_are_no_alarm_on_a_node_that_founds_nothing(world):
-    world.founders = ("n1",)
+    world.founders, world.founds_unasked = ("n1",), True
     world.start_in_any_order(THREE)
     world.settle(["n1"], ["n2", "n3"])
     world.want_voters(3)
     world.settle(THREE)
     world.kill("n2")
     world.start("n2", no_founding=True)
-    world.wait(5)
+    world.kill("n1")
+    world.start("n1", awaits_init=True)
+    world.wait(10)
     alarms = {name: {alarm for alarm, _ in seen.alarms} for name, seen in world.look().items()}
-    assert "founders_few" in alarms["n3"] - alarms["n2"]
+    assert "founders_few" in alarms["n3"] - alarms["n2"] - alarms["n1"]
 
 
 def test_a_new_node_finds_a_leader_that_is_no_seed(world):

@@ -63,6 +63,7 @@ def test_founding_by_a_majority_is_seen(monkeypatch):
         return tuple(heard) if 2 * len(heard) > len(view.at_seeds) else founding.Wait("waits for n")
 
     world = SimulatedWorld(1, is_calm=True)
+    world.founds_unasked = True
     stories.begin(world)
     monkeypatch.setattr(founding, "_hosts_of_seeds", by_majority)
     world.cut_off("n3")
@@ -70,6 +71,16 @@ def test_founding_by_a_majority_is_seen(monkeypatch):
     world.start_in_any_order(["n1", "n2"])
     with pytest.raises(Violation, match="leads a second cluster"):
         world.wait(30)
+
+
+@pytest.mark.parametrize(
+    "story",
+    [stories.all_volumes_are_missing_and_return, stories.the_founders_are_wiped_while_the_other_voters_serve],
+)
+def test_founding_unasked_is_seen(world, story):
+    world.founds_unasked = True
+    with pytest.raises(Violation, match="leads a second cluster"):
+        story(world)
 
 
 def test_a_wiped_node_votes_again_within_ten_seconds_of_the_simulator(world):
@@ -87,6 +98,8 @@ def test_a_wiped_node_votes_again_within_ten_seconds_of_the_simulator(world):
 def test_a_founding_is_finished_whenever_a_founder_loses_its_disk(world, name, tenths):
     for each in THREE:
         world.start(each)
+    world.wait(1)
+    world.try_init("n2")
     world.schedule.run_until(tenths / 10)
     world.wipe(name)
     world.start(name)

@@ -17,6 +17,7 @@ NAMES = ("n1", "n2", "n3", "n4", "n5", "n6")
 THREE = NAMES[:3]
 SPARE_AFTER_SECONDS = 10
 PATIENCE_SECONDS = 120
+INIT = "assent cluster init"
 
 
 class Seen(NamedTuple):
@@ -58,6 +59,7 @@ class World(ABC):
         self.is_one_name = False  # the seeds are one name for all nodes, and not a list of three
         self.founders: tuple[str, ...] = ()
         self.restores = False
+        self.founds_unasked = False  # the nodes have ASSENT_NO_FOUNDING=false
         self.clusters: list[int] = []  # that have had a leader
         self._losses = 0  # of all data: each allows one more cluster
 
@@ -91,6 +93,10 @@ class World(ABC):
     def init(self, name: str) -> None: ...
 
     @abstractmethod
+    def try_init(self, name: str) -> None:
+        """Like `init`, but the request may be lost or refused."""
+
+    @abstractmethod
     def want_voters(self, count: int) -> None: ...
 
     @abstractmethod
@@ -109,6 +115,9 @@ class World(ABC):
         """Raises Violation unless a new write is acknowledged, and the cluster has all earlier ones."""
 
     @abstractmethod
+    def forget_writes(self) -> None: ...
+
+    @abstractmethod
     def trouble(self) -> None:
         """Lets faults happen for a while that lose no disk, and ends them."""
 
@@ -122,6 +131,11 @@ class World(ABC):
     def lose_all(self, names: Iterable[str]) -> None:
         self.wipe(*names)
         self._losses += 1
+
+    def give_up_the_data(self) -> None:
+        """Allows one more cluster, which has none of the earlier writes."""
+        self._losses += 1
+        self.forget_writes()
 
     def start_in_any_order(self, names: Iterable[str], **settings: object) -> None:
         names = list(names)
@@ -151,12 +165,14 @@ class World(ABC):
         *,
         is_calm: bool = False,
     ) -> None:
-        """The cluster comes to have these members without a command, and has lost nothing."""
+        """The cluster comes to have these members, and has lost nothing. Only a new one gets a command."""
         wanted = frozenset(voters), frozenset(learners), frozenset(retired), False
+        self._init_if_due(self._judge())
         if not is_calm:
             self.trouble()
 
         def is_so(seen: dict[str, Seen]) -> bool:
+            self._init_if_due(seen)
             members = [seen.get(name, Seen()) for name in wanted[0] | wanted[1]]
             agree = all(
                 (each.voters, each.learners, each.retired, each.is_changing) == wanted for each in members
@@ -165,6 +181,12 @@ class World(ABC):
 
         self.until(f"the members are {[sorted(each) for each in wanted[:3]]}", is_so)
         self.check_writes()
+
+    def _init_if_due(self, seen: dict[str, Seen]) -> None:
+        """An operator who wants a new cluster repeats the command while a node names it."""
+        asking = sorted(name for name, node in seen.items() if INIT in node.waits_for)
+        if asking and len(self.clusters) <= self._losses:
+            self.try_init(self.rng.choice(asking))
 
     def stay_empty(self, names: Iterable[str], because: str, seconds: float = 20) -> None:
         """These nodes neither found nor join a cluster, and say why."""

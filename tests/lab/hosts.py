@@ -40,6 +40,8 @@ ROOT = Path(__file__).resolve().parents[2]
 WITHOUT_NAMESPACES = "namespaces are not allowed here, so all hosts share the loopback interface"
 DISK_BYTES = 256 << 20  # room for the log of a node that is not low on space
 FILLER = ".full"
+# Goes before the command of a node, whose cluster then needs no `assent cluster init`.
+FOUNDS_UNASKED = ("env", "ASSENT_NO_FOUNDING=false")
 
 
 class Host:

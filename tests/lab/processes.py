@@ -20,7 +20,7 @@ import psutil
 
 from tests.lab.faults import PROXY
 from tests.lab.files import read_whole
-from tests.lab.hosts import Host
+from tests.lab.hosts import FOUNDS_UNASKED, Host
 from tests.lab.report import Measured
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -119,7 +119,7 @@ class Nodes:
     ) -> None:
         self._status = status
         access = ["--insecure"] if keys is None else ["--keys", str(keys)]
-        program_words = [*python, "-m", program, "node", *access, *flags]
+        program_words = [*FOUNDS_UNASKED, *python, "-m", program, "node", *access, *flags]
         where = {host.name: host.name if has_names else host.address for host in hosts}
         members = ",".join(f"{name}=tcp://{place}:{PEER_PORT}" for name, place in where.items())
         self.by_name = {

@@ -51,6 +51,7 @@ class Campaign(JudgedWorld):
 
     def __init__(self, seed: int, directory: Path) -> None:
         super().__init__(seed, directory)
+        self.founds_unasked = True  # the harder case: nothing but the rules of a founding prevents a twin
         self.counts: Counter[str] = Counter()
         self._due: dict[str, tuple[float, Callable[[], None]]] = {}  # what ends each fault, by its subject
         self._hurt: set[str] = set()  # the nodes that may lack their data
