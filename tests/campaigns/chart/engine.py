@@ -134,7 +134,8 @@ class Container:
     is_read_only: bool = False
     search: list = field(default_factory=list)  # the domains that a name is tried in
 
-    def _words(self, command):
+    def __post_init__(self):
+        """The files are there before any thread can run a command."""
         etc = self.directory / "etc"
         if not etc.exists():
             etc.mkdir(parents=True)
@@ -143,7 +144,9 @@ class Container:
             (etc / "hosts").write_text(f"127.0.0.1 localhost\n{self.network.address} {self.host}\n")
             (etc / "nsswitch.conf").write_text("hosts: files dns\n")
             (self.directory / "root").mkdir()
-        own = [(str(file), f"/etc/{file.name}", False) for file in etc.iterdir()]
+
+    def _words(self, command):
+        own = [(str(file), f"/etc/{file.name}", False) for file in (self.directory / "etc").iterdir()]
         described = {
             "command": command,
             "variables": self.image.variables | {"HOSTNAME": self.host} | self.variables,
