@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.node.config.settings import SettingsError, load_settings
+from kvstore.node.config.settings import IMAGE_VARIABLE, SettingsError, load_settings
 from raft.disk.data_directory import IDENTITY_NAME
-from tests.deploy.dockerfile import ENVIRONMENT
 from tests.kvstore.node.least_settings import CLUSTER
 
 OPEN = {"name": "n1", "data_dir": "data", "insecure": True}
@@ -40,7 +39,12 @@ def test_a_false_that_somebody_has_written_needs_no_command(tmp_path):
 
 def in_the_image(tmp_path, line, **variables):
     """The image's /data is a folder of the test."""
-    image = {name: value.replace("/data", str(tmp_path)) for name, value in ENVIRONMENT.items()}
+    image = {
+        "ASSENT_DATA_DIR": str(tmp_path),
+        "ASSENT_CLIENT": "tcp://0.0.0.0:7001",
+        "ASSENT_WATCH": "tcp://0.0.0.0:7201",
+    }
+    image[IMAGE_VARIABLE] = ",".join(image.values())
     (tmp_path / "node.toml").write_text(f'name = "n1"\ncluster = "{CLUSTER}"\ninsecure = true\n{line}')
     return load_settings({}, image | variables, tmp_path / "node.toml")
 
