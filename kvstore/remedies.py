@@ -145,8 +145,7 @@ REMEDIES: Final = {
     "node_waits": Remedy(
         "warning",
         "{subject} waits for a place in the cluster",
-        "It bootstraps a cluster or gets its place by itself, once the reason is gone. This shows the "
-        "reasons of all nodes:",
+        "It goes on once the reason is gone. This shows the reasons of all nodes:",
         "assent status",
         alarm_after_seconds=10.0,
     ),
@@ -221,10 +220,11 @@ REMEDIES: Final = {
     "founders_few": Remedy(
         "warning",
         "The founders of {subject} could bootstrap a second cluster",
-        "If {subject} has --cluster, restart it with --join and the client endpoints of the other members in "
-        "its place. With seeds, name more than half of the voters in --founders, or in --seeds if you give "
-        "no --founders. Give all nodes the same list, and restart them one by one. With the Helm chart, only "
-        "the restart is needed: `kubectl rollout restart statefulset NAME`.",
+        "If {subject} has ASSENT_NO_FOUNDING=false and no --restore-from, remove that setting. If it has "
+        "--cluster on loopback, give it --join and the client endpoints of the other members instead. "
+        "Otherwise name more than half of the voters in --founders, or in --seeds if you give no --founders, "
+        "on all nodes. Restart them one by one. With the Helm chart, only the restart is needed: "
+        "`kubectl rollout restart statefulset NAME`.",
         alarm_after_seconds=0.0,
     ),
     "founder_missing": Remedy(
