@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import fields, is_dataclass
 from types import NoneType
 from typing import Any, NamedTuple
 
@@ -34,18 +35,25 @@ class Default(NamedTuple):
             return {name: each for name, each in value.items() if name not in spellings}
         names = {each.owner: each.equals[0] for each in reversed(places) if hasattr(value, each.owner)}
         was_set = getattr(value, "model_fields_set", names) if type(value) is self.model else names
-        owners = [each for each in names if each in was_set]
+        no_arguments = {each.name for each in fields(value) if not each.init} if is_dataclass(value) else ()
+        owners = [each for each in names if each in was_set and each not in no_arguments]
 
-        def differing(arguments: list[str]) -> list[str]:
+        def make(arguments: list[str]) -> Any:
+            return self.model(**{names[each]: getattr(value, each) for each in arguments})
+
+        def differing(arguments: list[str], other: Any = value) -> list[str]:
             with suppress(Exception):  # a validator may raise anything at its own result
-                made = self.model(**{names[each]: getattr(value, each) for each in arguments})
-                return [each for each in owners if getattr(made, each) != getattr(value, each)]
+                made = make(arguments)
+                return [each for each in owners if getattr(made, each) != getattr(other, each)]
             return owners
 
         needed = [] if replaced.issuperset(owners) else differing([])
         for owner in [each for each in needed if each not in replaced]:
             if owner not in differing(others := [each for each in needed if each != owner]):
                 needed = others  # a validator derives it
+        with suppress(Exception):
+            made_anew = differing(needed, make(needed)) if needed else []  # such as a TLS context
+            needed = [each for each in needed if each not in made_anew]
         rest = [each for each in needed if each not in replaced]
         if rest and (changed := [each for each in differing(needed) if each in rest]):
             raise KeysConflict(

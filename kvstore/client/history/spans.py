@@ -75,3 +75,9 @@ def check_when(name: str, when: When) -> None:
 
 def milliseconds(time: datetime) -> int:
     return max(0, (time - EPOCH) // MILLISECOND)
+
+
+def common_prefix(first: bytes, last: bytes) -> bytes:
+    while not last.startswith(first):
+        first = first[:-1]
+    return first

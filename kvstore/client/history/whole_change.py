@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from kvstore.client.history.log import Revision, page_steps, revision_page_steps, revision_rows_steps
-from kvstore.client.history.spans import Keys
+from kvstore.client.history.spans import Keys, common_prefix
 from kvstore.client.history_results import Piece, Stamp
 from kvstore.client.ops.pieces import (
     GUARDED_PARTS,
@@ -76,9 +76,7 @@ def whole_change_steps(revision: int) -> Steps[tuple[dict[int, Revision], str]]:
 
 def _prefixes(known: Revision) -> list[bytes]:
     """Returns what the keys of a revision begin with, and then ever wider prefixes."""
-    near, last = known.rows[0][1].key, known.rows[-1][1].key
-    while not last.startswith(near):
-        near = near[:-1]
+    near = common_prefix(known.rows[0][1].key, known.rows[-1][1].key)
     ends = reversed(range(len(near) + 1))
     return [near[:end] for end in ends if end in (0, len(near)) or near[:end].endswith(b"/")]
 

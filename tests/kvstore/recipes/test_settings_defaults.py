@@ -104,6 +104,26 @@ def test_a_default_that_a_validator_would_change_again_needs_its_key():
     assert read(Pool, Pool(wait=3), {"db/port": "1", "db/wait": "3"})[0].wait == 3000
 
 
+class Connected(Database):
+    context: object = None
+
+    @model_validator(mode="after")
+    def with_context(self):
+        self.context = object()
+        return self
+
+
+@dataclass
+class Stamped(Plain):
+    made: object = field(init=False, default_factory=object)
+
+
+@pytest.mark.parametrize("model", [Connected, Stamped])
+def test_a_field_that_its_class_makes_anew_each_time_needs_no_key(model):
+    made = read(model, Field(default_factory=lambda: model(host="replica")), {"db/port": "1"})[0]
+    assert (made.host, made.port) == ("replica", 1)
+
+
 class Prefixed(BaseSettings, env_prefix="CASE_DB_"):
     host: str = "localhost"
     port: int = 5432
@@ -119,6 +139,23 @@ def test_a_nested_model_with_a_prefix_prefers_its_variables(monkeypatch, values)
     monkeypatch.setenv("PORT", "6432")
     assert read(Prefixed, ..., values, BaseSettings)[0].port == 6432
     assert read(Prefixed, ..., values)[0].port == read(Bare, ..., values, BaseSettings)[0].port == 1
+
+
+class Aliased(Prefixed):
+    port: int = Field(5432, alias="port")
+
+
+class WithoutVariables(Prefixed):
+    @classmethod
+    def settings_customise_sources(cls, settings_cls, init_settings, **_):
+        return (init_settings,)
+
+
+@pytest.mark.parametrize("model", [Aliased, WithoutVariables])
+def test_no_variable_counts_that_lacks_the_prefix_or_that_the_model_does_not_read(monkeypatch, model):
+    monkeypatch.setenv("CASE_DB_PORT", "6432")
+    monkeypatch.setenv("PORT", "6432")
+    assert read(model, ..., {"db/port": "1"}, BaseSettings)[0].port == 1
 
 
 def test_a_key_lets_no_variable_into_another_field_of_a_default(monkeypatch):
@@ -156,3 +193,22 @@ def test_a_cache_source_refuses_null_unless_a_variable_overrides_it(monkeypatch)
         Once()
     monkeypatch.setenv("CASE_PASSWORD", "secret")
     assert Once().password.get_secret_value() == "secret"
+
+
+def test_the_trial_of_a_cache_source_leaves_the_values_of_other_sources_alone(monkeypatch):
+    class Doubling(Database):
+        @model_validator(mode="before")
+        @classmethod
+        def double(cls, given):
+            given["port"] *= 2
+            return given
+
+    class Once(BaseSettings, env_prefix="CASE_"):
+        db: Doubling
+
+        @classmethod
+        def settings_customise_sources(cls, settings_cls, env_settings, **_):
+            return env_settings, CacheSource(settings_cls, {})
+
+    monkeypatch.setenv("CASE_DB", '{"port": 3}')
+    assert Once().db.port == 6

@@ -15,6 +15,7 @@ from kvstore.client import Client, Operation
 from kvstore.client.history import list_items, undo
 from kvstore.client.history_results import IMPORT_MARK, MIXES
 from kvstore.client.ops.pieces import Pieces
+from kvstore.errors import PermissionDenied
 from tests.harness.draws import draws
 from tests.kvstore.client.fake_server import FakeCluster
 
@@ -28,6 +29,12 @@ def client():
     with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
         cluster.tell_time(1_900_000_000)
         yield client
+
+
+@pytest.fixture(autouse=True)
+def named_writers(monkeypatch):
+    """This cluster records no client's name. A real one does for root, and so rules out an old import."""
+    monkeypatch.setattr(list_items, "_may_be_import", lambda *_: False)
 
 
 class Numbered:
@@ -209,6 +216,8 @@ def words(text):
         ([BOB | ADMIN], [BOB], [GUEST]),
         ([GUEST, BOB | ADMIN], [GUEST], [GUEST, {"/name": "eve"}]),
         ([{"/user": "ops"} | ADMIN], [], [{"/user": "guest"}]),
+        ([{"/ip": "10.0.0.2", "/role": "admin"}], [], [{"/ip": "10.0.0.9"}]),
+        ([{"/uid": "1002"} | ADMIN], [], [{"/uid": "1003"}]),
         ([{"/path": "/public"} | ADMIN], [], [{"/prefix": "/admin"}]),
         ([GUEST, BOB | ADMIN], [GUEST, BOB], [GUEST]),
     ],
@@ -230,12 +239,51 @@ def test_no_part_of_an_item_comes_back_after_another_came_and_went(client, is_im
     assert client.history.undo(mistake).skipped and stored.read() == {0: GUEST}
 
 
-def test_an_item_that_was_put_by_hand_leaves_no_gap_in_a_later_import(client):
+def test_a_field_that_was_deleted_by_hand_returns_to_no_other_item_of_a_later_import(client):
     stored = Numbered(client)
-    stored.write(words("a"))
-    mistake = stored.write(words("ab"), is_import=False)
-    stored.write(words("abc"))
-    assert client.history.undo(mistake).skipped and stored.read() == dict(enumerate(words("abc")))
+    stored.write([{"/user": "bob"} | ADMIN])
+    mistake = stored.write([{"/user": "bob"}], is_import=False)
+    stored.write(now := [{"/user": "guest"}, {"/user": "bob"}])
+    assert client.history.undo(mistake).skipped and stored.read() == dict(enumerate(now))
+
+
+@pytest.mark.parametrize("spoiled", ["doxo", "dxxo"])
+def test_a_state_that_several_records_have_shows_no_list(client, spoiled):
+    stored = Numbered(client)
+    states = "dooo", spoiled, spoiled[:3] + "do"
+    mistake = [stored.write(words(each), is_import=False) for each in states][1]
+    assert not client.history.undo(mistake).skipped and stored.read() == dict(enumerate(words("doodo")))
+
+
+def test_what_may_be_an_unmarked_import_gives_no_field_to_a_later_item(client, monkeypatch):
+    monkeypatch.undo()
+    stored = Numbered(client)
+    states = [{"/uid": "1", "/role": "admin"}], [], [{"/uid": "2"}]
+    mistake = [stored.write(each, is_import=False) for each in states][1]
+    assert client.history.undo(mistake).skipped and stored.read() == {0: {"/uid": "2"}}
+
+
+def test_of_many_lists_in_a_kept_path_only_a_shortened_one_is_read(client):
+    def write(value):
+        puts = [Operation.put(f"/kept/{name}/{at}", value + at) for name in "abcd" for at in "01"]
+        return client.txn().then(*puts).commit(message=IMPORT_MARK).revision
+
+    client.history.keep("/kept", 3600)
+    mistake = [write(each) for each in "xy"][1]
+    client.compact(client.delete("/kept/c/1").revision)
+    steps = list_items._written_since_steps([b"/kept/%c/" % each for each in b"abcd"], mistake)
+    assert client.lowlevel.run(steps) == [b"/kept/c/"]
+
+
+def test_a_user_whose_rights_begin_below_a_number_can_undo(client, monkeypatch):
+    def refuse(*_):
+        raise PermissionDenied("web may not read all tenants")
+
+    monkeypatch.setattr(list_items, "records_steps", refuse)
+    stored = Numbered(client)
+    states = [BOB], [GUEST], [GUEST | ADMIN]
+    client.history.undo([stored.write(each, is_import=False) for each in states][1])
+    assert stored.read() == {0: BOB | ADMIN}
 
 
 @pytest.mark.parametrize("deleted", [[1], [2], [0, 1, 2]])
@@ -265,12 +313,13 @@ def test_a_repeat_finishes_the_interrupted_undo_of_a_list_and_then_has_nothing_t
     assert client.history.undo(mistake)[:3] == ([], [], [])
 
 
-def test_the_undo_of_one_record_does_not_read_a_large_table(client, monkeypatch):
-    monkeypatch.setattr(list_items, "MAX_LIST_KEYS", 5)
+@pytest.mark.parametrize(("most_keys", "spoiled"), [(2, "xycdefgh"), (100, "xbcdefgh")])
+def test_the_undo_of_a_few_records_does_not_read_their_table(client, monkeypatch, most_keys, spoiled):
+    monkeypatch.setattr(list_items, "MAX_LIST_KEYS", most_keys)
     monkeypatch.setattr(list_items, "records_steps", None)
     stored = Numbered(client)
     stored.write(words("abcdefgh"), is_import=False)
-    mistake = client.put(f"{stored.path}/0", "x").revision
+    mistake = stored.write(words(spoiled), is_import=False)
     client.put(f"{stored.path}/8", "i")
     client.history.undo(mistake)
     assert stored.read() == dict(enumerate(words("abcdefghi")))
