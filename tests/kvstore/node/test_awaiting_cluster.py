@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgpack
+import pytest
 
 from actors import Address, Codec, MemoryNetwork, System, SystemClock
 from kvstore import protocol
@@ -30,7 +31,7 @@ NONCE = bytes(range(16))
 class Room:
     """A waiting room on a network of memory, and one client. Owned by one test."""
 
-    def __init__(self, directory: Path, priority: int = 1) -> None:
+    def __init__(self, directory: Path, priority: int = 1, listed: dict[str, str] | None = None) -> None:
         self.network = MemoryNetwork()
         self.claims: list[tuple[int, dict[str, str]]] = []
         self._path = directory / "data"
@@ -40,8 +41,8 @@ class Room:
             peer="ipc:///room/peer",
             client="ipc:///room/client",
             watch="ipc:///room/watch",
-            cluster={},
-            cluster_id=0,
+            cluster=listed or {},
+            cluster_id=55 if listed else 0,
             priority=priority,
         )
         self.system, self.actor = build_waiting_system(
@@ -128,6 +129,24 @@ def test_it_belongs_to_the_first_cluster_that_has_added_it(tmp_path: Path) -> No
     assert room.claims == [(77, {})]
     assert room.admin(Initialise(NONCE))[::2] == [protocol.CHANGE_REFUSED, "already_initialised"]
     assert room.actor.directory is not None
+    room.actor.directory.close()
+
+
+@pytest.mark.parametrize(
+    ("peer", "cluster_id", "joins"), [("ipc:///p", 77, True), ("ipc:///q", 55, True), ("ipc:///q", 77, False)]
+)
+def test_a_node_with_a_list_joins_only_the_cluster_of_that_list(tmp_path, peer, cluster_id, joins) -> None:
+    room = Room(tmp_path, listed={"n1": "ipc:///room/peer", "n2": peer})
+    announce(room, "n2", cluster_id)
+    assert bool(room.claims) == joins
+    if room.actor.directory is not None:
+        room.actor.directory.close()
+
+
+def test_the_only_node_of_a_list_begins_the_cluster_of_that_list(tmp_path: Path) -> None:
+    room = Room(tmp_path, listed=(listed := {"n1": "ipc:///room/peer"}))
+    room.admin(Initialise(NONCE))
+    assert room.claims == [(55, listed)]
     room.actor.directory.close()
 
 

@@ -303,8 +303,19 @@ def listing(number: int) -> NodeStatus:
 def test_init_needs_all_nodes_of_their_list(cluster: Pretended) -> None:
     cluster.statuses = {ENDPOINTS[0]: listing(1), ENDPOINTS[1]: listing(2)}
     two = f"--endpoints={ENDPOINTS[0]},{ENDPOINTS[1]}"
-    assert "also names n3" in run(cluster, two, "cluster", "init", expect=exit_codes.REFUSED).stderr
+    for words in (), ("--cluster", f"n1={PEERS[0]},n2={PEERS[1]},n3={PEERS[2]}"):
+        assert (
+            "also names n3" in run(cluster, two, "cluster", "init", *words, expect=exit_codes.REFUSED).stderr
+        )
     assert cluster.asked == []
+
+
+def test_init_asks_a_node_where_it_has_answered_and_a_lone_one_may_have_begun(cluster: Pretended) -> None:
+    hidden = status_of(1)._replace(client_endpoint="tcp://inside:7001", peer_endpoints={"n1": PEERS[0]})
+    cluster.statuses = {ENDPOINTS[0]: hidden}
+    cluster.failures = [OutcomeUnknown("it ended"), ChangeRefused("n1 has begun", "already_initialised")]
+    run(cluster, f"--endpoints={ENDPOINTS[0]}", "cluster", "init")
+    assert [asked[:2] for asked in cluster.asked[:2]] == [("initialise", ENDPOINTS[0])] * 2
 
 
 def test_init_waits_for_nodes_that_start_and_begins_with_one_that_may_lead(
