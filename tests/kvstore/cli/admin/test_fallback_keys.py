@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
-from kvstore.cli.admin import archiver, snapshot
+from kvstore.cli.admin import archiver, snapshot_schedule
 from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from tests.kvstore.cli.snapshot_source import Source
 
@@ -45,7 +45,10 @@ def schedule(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     write("copy.key", "copy")
     made = Schedule()
-    monkeypatch.setattr(snapshot, "_repeat", made.repeat)
+    monkeypatch.setattr(
+        snapshot_schedule.Schedule, "repeat", lambda tries, every: made.repeat(tries.take, every)
+    )
+    monkeypatch.setattr(snapshot_schedule.Schedule, "_serves_apart", lambda *_: False)  # all are one cluster
     return made
 
 

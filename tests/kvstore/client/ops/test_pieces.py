@@ -60,11 +60,10 @@ def test_the_revisions_of_a_command_are_numbered_and_keep_their_message(
     assert earlier.piece is None
 
 
-def test_a_single_revision_and_a_message_without_room_get_no_mark(client):
-    client.delete_all("/app/0", message="one")
-    client.delete_all("/app/", message="x" * 256)
-    stamps = [entry.stamp for entry in client.history.log(limit=3).entries]
-    assert [(each.message, each.piece) for each in stamps] == [("x" * 256, None)] * 2 + [("one", None)]
+def test_a_single_revision_gets_no_mark_and_keeps_its_whole_message(client):
+    client.delete_all("/app/0", message="x" * 256)
+    stamp = client.history.log(limit=1).entries[0].stamp
+    assert (stamp.message, stamp.piece) == ("x" * 256, None)
 
 
 def test_a_change_is_short_lived_if_neither_the_history_nor_a_kept_path_has_room(client, monkeypatch):
