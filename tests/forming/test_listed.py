@@ -23,9 +23,9 @@ def test_two_wiped_nodes_of_three_wait_and_are_refused_a_cluster(tmp_path):
             return
         operator = Operator(lab, tmp_path)
 
-        def start(name):
+        def start(name, more=""):
             flags = f"--name {name} --data-dir {name} --insecure --cluster {LIST} --client tcp://0.0.0.0:7001"
-            return operator.start(name, f"assent node {flags}")
+            return operator.start(name, f"assent node {flags} {more}")
 
         def run(words):
             return operator.run("n1", f"{ASSENT} {words}")
@@ -36,7 +36,9 @@ def test_two_wiped_nodes_of_three_wait_and_are_refused_a_cluster(tmp_path):
         for node in nodes:
             node.kill()
             node.wait(DEADLINE_SECONDS)
-        for name in NAMES[:2]:
+        for name in NAMES[:2]:  # the one that has begun, and one that was added
+            node, log = start(name, "--cluster-token staging")
+            assert node.wait(DEADLINE_SECONDS) == 11 and "--cluster-token" in log.read_text()
             shutil.rmtree(tmp_path / name)
         logs = [start(name)[1] for name in NAMES[:2]]
         wait_for(lambda: all("assent cluster init" in log.read_text() for log in logs), "two nodes that wait")

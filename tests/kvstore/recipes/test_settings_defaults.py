@@ -6,7 +6,16 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 import pytest
-from pydantic import BaseModel, Field, SecretBytes, SecretStr, create_model, field_validator, model_validator
+from pydantic import (
+    AliasChoices,
+    BaseModel,
+    Field,
+    SecretBytes,
+    SecretStr,
+    create_model,
+    field_validator,
+    model_validator,
+)
 from pydantic_settings import BaseSettings
 from typing_extensions import TypedDict
 
@@ -142,7 +151,7 @@ def test_a_nested_model_with_a_prefix_prefers_its_variables(monkeypatch, values)
 
 
 class Aliased(Prefixed):
-    port: int = Field(5432, alias="port")
+    port: int = Field(5432, validation_alias=AliasChoices("case_db_number", "port"))
 
 
 class WithoutVariables(Prefixed):

@@ -186,6 +186,17 @@ def test_a_key_that_has_only_lost_its_lease_gets_it_back_or_the_plan_fails(clien
     assert client.history.revert("/app", mistake - 1).skipped == [(b"/app/debug", undo.PERMANENT)]
 
 
+def test_a_lease_that_ends_after_the_plan_holds_no_other_key_up(client):
+    lease = client.grant_lease(600)
+    client.put("/app/debug", "on", lease=lease)
+    good = client.put("/app/port", "1").revision
+    client.txn().then(Operation.put("/app/debug", "on"), Operation.put("/app/port", "2")).commit()
+    plan = client.history.plan_revert("/app", good)
+    client.revoke_lease(lease)
+    assert client.history.plan_rest(plan).skipped == [(b"/app/debug", undo.PERMANENT)]
+    assert client.history.apply(plan)[1:3] == ([b"/app/port"], [(b"/app/debug", undo.PERMANENT)])
+
+
 def test_the_rest_of_a_plan_still_gives_a_lease_back(client):
     client.put("/app/debug", "on", lease=client.grant_lease(600))
     plan = client.history.plan_undo(client.put("/app/debug", "on").revision)

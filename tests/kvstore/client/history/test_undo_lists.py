@@ -255,12 +255,34 @@ def test_a_state_that_several_records_have_shows_no_list(client, spoiled):
     assert not client.history.undo(mistake).skipped and stored.read() == dict(enumerate(words("doodo")))
 
 
-def test_what_may_be_an_unmarked_import_gives_no_field_to_a_later_item(client, monkeypatch):
+@pytest.mark.parametrize(
+    "states",
+    [
+        ([{"/uid": "1", "/role": "admin"}], [], [{"/uid": "2"}]),
+        [[{"/host": host, "/port": "22"} | more] for host, more in zip("bbx", (ADMIN | {"/a": "1"}, {}, {}))],
+    ],
+)
+def test_what_may_be_an_unmarked_import_gives_no_field_to_a_later_item(client, monkeypatch, states):
     monkeypatch.undo()
     stored = Numbered(client)
-    states = [{"/uid": "1", "/role": "admin"}], [], [{"/uid": "2"}]
     mistake = [stored.write(each, is_import=False) for each in states][1]
-    assert client.history.undo(mistake).skipped and stored.read() == {0: {"/uid": "2"}}
+    assert client.history.undo(mistake).skipped and stored.read() == {0: states[-1][0]}
+
+
+def test_no_value_returns_to_a_record_that_one_write_has_made_another(client):
+    stored = Numbered(client)
+    stored.write([{"/login": "bob"} | ADMIN], is_import=False)
+    mistake = client.put(f"{stored.path}/0/admin", "false").revision
+    eve = {"/login": "eve", "/admin": "false"}
+    client.txn().then(*(Operation.put(f"{stored.path}/0{name}", eve[name]) for name in eve)).commit()
+    assert client.history.undo(mistake).skipped and stored.read() == {0: eve}
+
+
+def test_a_duration_names_no_item(client):
+    stored = Numbered(client)
+    edits = {"/timeout": "30s"}, {"/timeout": "3s"}, {"/timeout": "3s", "/weight": "2"}
+    client.history.undo([stored.write([{"/host": "a"} | each]) for each in edits][1])
+    assert stored.read() == {0: {"/host": "a", "/timeout": "30s", "/weight": "2"}}
 
 
 def test_of_many_lists_in_a_kept_path_only_a_shortened_one_is_read(client):
