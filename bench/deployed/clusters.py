@@ -6,6 +6,7 @@ Knows the command lines of both. Every setting that is not an address or a file 
 from __future__ import annotations
 
 import contextlib
+import os
 import subprocess
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -50,8 +51,9 @@ class Cluster:
     def _start(self, number: int, command: Sequence[object]) -> None:
         with (self.directory / f"n{number}.log").open("w") as log:
             started = self.hosts[number - 1].running(
+                command,
                 # Unlike `assent cluster init`, this also bootstraps the releases that are compared.
-                ["env", "ASSENT_NO_FOUNDING=false", *command],
+                env=os.environ | {"ASSENT_NO_FOUNDING": "false"},
                 cwd=self.directory,
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -22,6 +22,7 @@ import psutil
 
 from kvstore.key_files import ClientKeys
 from kvstore.loadgen.status import node_status
+from kvstore.protocol.endpoints import spans_machines
 from kvstore.testing.ports import free_ports
 from tests.harness.waiting import WAIT_SECONDS, WaitedInVain, wait_for
 
@@ -105,6 +106,8 @@ class ProcessCluster:
         ]
         # What is set for a node of the developer's own must not reach these.
         environment = {key: value for key, value in os.environ.items() if not key.startswith("ASSENT_")}
+        if spans_machines(self.peer_endpoints.values()):  # as host names may, so the nodes would wait
+            environment["ASSENT_NO_FOUNDING"] = "false"
         program = self.program_of(name)
         environment["PYTHONPATH"] = str(program)
         with self.log(name).open("ab") as log:

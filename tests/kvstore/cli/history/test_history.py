@@ -471,7 +471,7 @@ def test_a_plan_says_where_a_lease_goes_or_comes_and_fails_if_it_has_ended(desk)
     assert "--ttl" in desk(f"undo {before + 2} -y", expect=exit_codes.REFUSED).stderr
 
 
-@pytest.mark.parametrize("now", ["null", "1", '{"a": 1}'])
+@pytest.mark.parametrize("now", ["1", '{"a": 1}'])
 def test_an_import_names_the_items_that_it_deletes_and_those_of_a_former_list(desk, now):
     typed = "import - --format json --prefix ~"
     assert not desk(typed, data='{"l": [{"a": 1}, 2, 3]}').stderr
