@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
+import zmq
 
 from kvstore.backup.restore import restore_node
 from kvstore.client import Client
@@ -107,6 +108,21 @@ def test_a_member_that_lost_its_disk_is_led_to_the_one_command_that_helps(tmp_pa
         logged = cluster.log(name).read_text()
         assert f"`assent member replace {name}`" in logged and "member add" not in logged
         assert "nothing was replaced" in assent(cluster, "member", "replace", name).stderr
+
+
+def test_no_replacement_succeeds_by_the_last_answers_of_the_lost_member(tmp_path: Path) -> None:
+    """What listens in its place says nothing yet, as an empty node that waits for its cluster."""
+    with ProcessCluster(tmp_path, arguments=["--election-timeout-ms", "1300"]) as cluster:
+        name = lose_disk_of_a_follower(cluster)
+        others = [cluster.client_endpoints[each] for each in cluster.names if each != name]
+        with zmq.Context() as context, context.socket(zmq.ROUTER) as silent, Client(others) as client:
+            silent.bind(cluster.peer_endpoints[name])
+            senders = set()
+            while len(senders) < 2:
+                assert silent.poll(30_000)
+                senders.add(silent.recv_multipart()[0])
+            with pytest.raises(AssentError, match="has called"):
+                client.cluster.replace_member(name, timeout_seconds=1)
 
 
 def test_a_member_that_lost_its_disk_comes_back_at_another_address(tmp_path: Path) -> None:
