@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 from kvstore.client.errors import (
     ClusterMismatch,
+    ConditionFailed,
     Contended,
     HeldByAnother,
     KeyRefused,
@@ -176,6 +177,7 @@ __all__ = [
     "CompactResult",
     "Compacted",
     "Compare",
+    "ConditionFailed",
     "ConflictWithLeader",
     "Contended",
     "DeadlineExceeded",

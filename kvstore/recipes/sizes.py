@@ -6,14 +6,11 @@ lock, names no size that could be checked.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
-from typing import Final
 
 from kvstore.client.results import KeyValue
 from kvstore.errors import NotApplied
-
-_VALUE: Final = re.compile(rb"size=([0-9]{1,20})")
+from kvstore.protocol.turns import size_in
 
 
 class SizesDiffer(NotApplied):
@@ -31,22 +28,11 @@ class SizesDiffer(NotApplied):
         self.other_size = other_size
 
 
-def size_value(size: int) -> bytes:
-    """Returns the value by which a contender names its size."""
-    return b"size=%d" % size
-
-
-def size_of(contender: KeyValue, default: int) -> int:
-    """Returns the size that a contender names, or `default` if it names none."""
-    named = _VALUE.fullmatch(contender.value)
-    return int(named[1]) if named else default
-
-
 def check_size(name: bytes, size: int, members: Iterable[KeyValue]) -> None:
     """Raises SizesDiffer unless the oldest member that names a size names this one.
 
     Only the oldest counts, so that a member which is about to be refused gets no other one refused.
     """
-    agreed = next(filter(None, (size_of(member, 0) for member in members)), size)
+    agreed = next(filter(None, (size_in(member.value) for member in members)), size)
     if agreed != size:
         raise SizesDiffer(name, size, agreed)

@@ -135,8 +135,13 @@ class AsyncClient(AsyncRequester):
     def _write(self, call: Call, message: str, timeout_seconds: Seconds | None) -> asyncio.Future[Any]:
         if not message:
             return self._ask(call, timeout_seconds)
-        begun = self._ask(noted(call, message), timeout_seconds)  # now, so that writes stay in their order
-        writing = self._carry_out(noted_steps(call, message, begun), timeout_seconds)
+        return self._go_on(noted(call, message), partial(noted_steps, call, message), timeout_seconds)
+
+    def _go_on(
+        self, first: Call, steps_after: Callable[[Any], Steps[Result]], timeout_seconds: Seconds | None
+    ) -> asyncio.Future[Result]:
+        begun = self._ask(first, timeout_seconds)  # now, so that writes stay in their order
+        writing = self._carry_out(steps_after(begun), timeout_seconds)
         writing.add_done_callback(lambda _: begun.cancel())  # the task may be cancelled before it awaits that
         return writing
 

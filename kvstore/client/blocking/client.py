@@ -119,6 +119,11 @@ class Client(Requester, SharedMethods):
             return self._ask(call, timeout_seconds)
         return self.lowlevel.run(noted_steps(call, message), timeout_seconds)
 
+    def _go_on(
+        self, first: Call, steps_after: Callable[[Any], Steps[Result]], timeout_seconds: Seconds | None
+    ) -> Result:
+        return self.lowlevel.run(steps_after(None), timeout_seconds)
+
     def _carry_out(self, steps: Steps[Result], timeout_seconds: Seconds | None) -> Result:
         return self.lowlevel.run(steps, timeout_seconds)
 
