@@ -47,7 +47,7 @@ class AsyncLowLevel:
     @property
     def last_greeting(self) -> object:
         """Stays the same object until the client has connected to a node anew."""
-        return getattr(self._client, "_whole", self._client)._engine.core.links.last_greeting
+        return self.links.last_greeting
 
     @property
     def path(self) -> bytes:
@@ -116,7 +116,8 @@ class AsyncLowLevel:
 
     @property
     def links(self) -> Links:
-        return self._client._engine.core.links
+        links: Links = getattr(self._client, "_whole", self._client)._engine.core.links
+        return links
 
     @property
     def watches(self) -> Watches:

@@ -16,6 +16,7 @@ from kvstore.errors import Compacted, Overloaded
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client
+    from kvstore.client.engine.links import Links
 
 
 class LowLevel:
@@ -38,7 +39,12 @@ class LowLevel:
     @property
     def last_greeting(self) -> object:
         """Stays the same object until the client has connected to a node anew."""
-        return getattr(self._client, "_whole", self._client)._engine.core.links.last_greeting
+        return self.links.last_greeting
+
+    @property
+    def links(self) -> Links:
+        links: Links = getattr(self._client, "_whole", self._client)._engine.core.links
+        return links
 
     @property
     def path(self) -> bytes:
