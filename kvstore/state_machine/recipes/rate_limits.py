@@ -33,7 +33,7 @@ class RateLimits(Writer):
         kept_ms = 0 if is_users else 1000 * self._state.leases.ttl_seconds(lease)
         try:
             times = TurnTimes(b"" if record is None else record[VALUE])
-            has_changed = bool(unused_ms) and times.remove(unused_ms, limit, period)
+            has_changed = bool(unused_ms) and times.remove(unused_ms, now, limit, period)
             has_changed |= times.pull_back(now, period)
             turn = times.earliest(now, limit, period)
             if has_turn := bool(takes) and turn - now <= wait_ms:

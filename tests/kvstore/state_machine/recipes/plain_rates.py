@@ -1,0 +1,94 @@
+"""What the value of a rate limit's key ought to become, with all its numbers read at once.
+
+Shares no code with the product. `test_turn_times.py` checks the promises, which need no such model.
+"""
+
+from __future__ import annotations
+
+import re
+
+EXACT_TURNS = 1000
+RUNS = 64
+GAP_PLACES = 16
+
+
+def is_kept(times, limit, period):
+    """Tells whether no period has more than `limit` of these times."""
+    times = sorted(times)
+    return all(later - earlier >= period for earlier, later in zip(times, times[limit:]))
+
+
+class PlainRate:
+    """A word is [time, count]. A count of None stands for one turn, written without a star."""
+
+    def __init__(self, value, limit, period):
+        """Raises ValueError for another key's value."""
+        words = value.split()
+        self.most = -int(words.pop(0)) if words and re.fullmatch(rb"-\d{1,4}", words[0]) else 0
+        if not all(re.fullmatch(rb"\d{1,15}(\*\d+)?", word) for word in words):
+            raise ValueError(value)
+        parts = [word.partition(b"*") for word in words]
+        self.words = [[int(time), int(count) if count else None] for time, _, count in parts]
+        self.has_runs = b"*" in value
+        self.limit, self.period = limit, period
+        self.grain = max(1, period // RUNS) if limit > EXACT_TURNS else 1
+
+    def give_back(self, turn, now):
+        found = next((word for word in self.words if word[0] >= turn), None)
+        if found is None or found[0] // self.grain != turn // self.grain:
+            return False
+        if (found[1] or 1) > 1:
+            found[1] -= 1
+        elif found is self.words[0] and self._needs_oldest(now):
+            return False
+        else:
+            self.words.remove(found)
+        return True
+
+    def pull_back(self, now):
+        ahead = self.words[0][0] - now if self.words else 0
+        if ahead > self.period:
+            self.words = [
+                [time - ahead, count or (1 if self.has_runs else None)] for time, count in self.words
+            ]
+        return ahead > self.period
+
+    def earliest(self, now):
+        times, limit = [time for time, count in self.words for _ in range(count or 1)], self.limit
+        last = now if len(times) < limit else max(now, times[-limit] + self.period)
+        start = max(limit, sum(time <= now for time in times))
+        for place in () if self.has_runs else range(start, min(len(times), start + GAP_PLACES)):
+            turn = max(now, times[place - 1], times[place - limit] + self.period)
+            around = [*times[place - limit : place + limit], turn]
+            if turn <= times[place] and self._fits(sorted(around), limit):
+                return min(turn, last)
+        return last
+
+    def _fits(self, around, place):
+        """Only the periods with the new turn count: a client with a higher limit may have filled others."""
+        spans = zip(around[: place + 1], around[self.limit :])
+        return all(later - earlier >= self.period for earlier, later in spans)
+
+    def add(self, turn, now, kept_ms):
+        place = sum(time <= turn for time, _ in self.words)
+        if self.limit <= EXACT_TURNS:
+            self.most = max(self.most, self.limit)
+            self.words.insert(place, [turn, None])
+        elif place and self.words[place - 1][0] // self.grain == turn // self.grain:
+            self.words[place - 1] = [turn, (self.words[place - 1][1] or 1) + 1]
+        else:
+            self.words.insert(place, [turn, 1])
+        has_runs = self.has_runs or self.limit > EXACT_TURNS
+        since = now - max(self.period, kept_ms if has_runs else 0)
+        while self.words[0][0] <= since and sum(time <= now for time, _ in self.words) > self.most:
+            if self._needs_oldest(now):
+                break
+            del self.words[0]
+
+    def _needs_oldest(self, now):
+        """Without it, the next one would pass for the sign of a date that went back."""
+        return len(self.words) > 1 and self.words[1][0] > now + self.period
+
+    def value(self):
+        words = [b"%d" % time if count is None else b"%d*%d" % (time, count) for time, count in self.words]
+        return b" ".join([b"-%d" % self.most] * bool(self.most) + words)
