@@ -27,15 +27,19 @@ from kvstore.protocol_codes import (
     LEASE_KEEPALIVE,
     LEASE_REVOKE,
     LEASE_TICK,
+    PUT_TTL,
     RAISE_RESTORED,
     RAISE_VERSION,
+    RECIPES,
     SWITCH_RULES,
+    TELL_TIME,
     UPGRADE_NEEDED,
     USER_EXISTS,
     USER_NOT_FOUND,
     WITH_MESSAGE,
 )
 from tests.kvstore.state_machine.plain_transaction import holds, is_in
+from tests.kvstore.state_machine.recipes.plain_recipes import PlainRecipes, owns_lease
 
 Record = list[Any]  # [key, value, create_revision, mod_revision, version, lease], as on the wire
 Chosen = tuple[bool, list[list[Any]]]  # whether its compares hold, and the operations of that branch
@@ -94,6 +98,7 @@ class StoreModel:
         self.compactions = 0
         self.keys: dict[bytes, list[Change]] = {}  # all changes of each key, in order of revision
         self.changes: list[tuple[int, bytes, Record | None]] = []  # the same, in one list
+        self.records: dict[bytes, Record] = {}  # those that exist now
         self.max_sessions = 0  # 0: no bound that anybody would reach
         # The results by sequence, of which none is ever forgotten; who was used last comes last.
         self._sessions: dict[int, dict[int, list[Any]]] = {}
@@ -104,15 +109,19 @@ class StoreModel:
         self.leases: dict[int, Lease] = {}
         self.expired: Callable[[int], None] = _nobody  # told of each lease that a leader ends
         self.has_new_rules = self._has_version_4 = False
+        self.version = 0  # of the last RAISE_VERSION that raised it
+        self.told_ms = 0  # the date that a leader has told last
+        self.steps_back = 0  # how often that was earlier than the one before
+        self.recipes = PlainRecipes(self)
+        self._outlived: list[int] = []  # the leases that their puts with a TTL have lost in this command
         self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
-        self._index = 0  # of the command that is being applied
+        self.index = 0  # of the command that is being applied
         self.awaits_raise = False
         self._id_offset = 0  # of sessions and leases, from the index
         self.repeats = 0  # commands that came again, and must not have had an effect
 
     def now(self, key: bytes) -> Record | None:
-        changes = self.keys.get(key)
-        return changes[-1].record if changes else None
+        return self.records.get(key)
 
     def at(self, key: bytes, revision: int) -> Record | None:
         changes = self.keys.get(key, [])
@@ -121,13 +130,30 @@ class StoreModel:
 
     def contents(self, revision: int | None = None) -> list[Record]:
         """All keys, now or as of a revision."""
-        keys = sorted(self.keys)
-        records = [self.now(key) if revision is None else self.at(key, revision) for key in keys]
+        if revision is None:
+            return sorted(self.records.values())
+        records = [self.at(key, revision) for key in sorted(self.keys)]
         return [record for record in records if record is not None]
 
     def apply(self, index: int, body: bytes) -> list[Any]:
         """The result that every node must give for this entry."""
-        self._index = index
+        self.index = index
+        if body[:1] == INTERNAL_BYTE:
+            self._note_time(*msgpack.unpackb(body[1:]))
+        result = self._apply(index, body)
+        while self._outlived:
+            self.drop_if_unused(self._outlived.pop())
+        return result
+
+    def _note_time(self, operation: int, *arguments: Any) -> None:
+        is_raise = operation == RAISE_VERSION and arguments[0] > self.version
+        if is_raise:
+            self.version = arguments[0]
+        if is_raise or (operation == TELL_TIME and self.version):
+            self.steps_back += arguments[-1] < self.told_ms
+            self.told_ms = arguments[-1]
+
+    def _apply(self, index: int, body: bytes) -> list[Any]:
         if self.awaits_raise:
             return self._raise(body)
         if body[:1] == INTERNAL_BYTE:
@@ -145,6 +171,8 @@ class StoreModel:
             return [UPGRADE_NEEDED]
         if operation == WITH_MESSAGE:
             _, operation, *arguments = arguments
+        if operation in RECIPES and self.version < 6:
+            return [UPGRADE_NEEDED]
         if operation == protocol.OPEN_SESSION:
             return self._open(index + self._id_offset, arguments[0])
         if session == 0:
@@ -175,7 +203,7 @@ class StoreModel:
             return [protocol.NO_LEADER]
         self.awaits_raise = False
         self.revision = self.compact_revision = max(arguments[0], self.revision + 1)
-        self._id_offset = self.revision - self._index
+        self._id_offset = self.revision - self.index
         self._line_up_anew()
         return [protocol.OK, self.revision]
 
@@ -216,6 +244,10 @@ class StoreModel:
             return self._put(*arguments)
         if operation == protocol.TXN:
             return self._transact(arguments)
+        if operation == PUT_TTL:
+            arguments = [*arguments[:-1], _items(arguments[-1])]
+        if operation in RECIPES:
+            return self.recipes.execute(operation, arguments)
         if operation == protocol.COMPACT:
             return self._compact(*arguments)
         if operation == KEEP_HISTORY:
@@ -223,7 +255,7 @@ class StoreModel:
             self.kept_from.setdefault(arguments[0], self.revision)
             return [protocol.OK, self.revision, int(was_kept)]
         if operation == CHANGE_USER:
-            return self.guest.change(self._index, self.revision, arguments[0])
+            return self.guest.change(self.index, self.revision, arguments[0])
         if operation == LEASE_GRANT:
             return self._grant(*arguments)
         if operation == LEASE_REVOKE:
@@ -234,13 +266,24 @@ class StoreModel:
         return self._delete(*arguments)
 
     def _put(self, key: bytes, value: bytes, lease: int, flags: int) -> list[Any]:
-        if lease and not self._is_alive(lease):
+        if lease and not self.is_alive(lease):
             return [protocol.LEASE_NOT_FOUND]
-        self.revision += 1
         before = self.now(key)
-        created, version = (self.revision, 1) if before is None else (before[2], before[4] + 1)
-        self._change(key, [key, value, created, self.revision, version, lease])
+        if flags & (protocol.IGNORE_VALUE | protocol.IGNORE_LEASE) and before is None:
+            return [protocol.KEY_NOT_FOUND]
+        value = before[1] if flags & protocol.IGNORE_VALUE else value
+        lease = self.recipes.kept_lease(before[5]) if flags & protocol.IGNORE_LEASE else lease
+        self.commit({key: (value, lease)})
         return [protocol.OK, self.revision, before if flags & protocol.PREV_KV else None]
+
+    def commit(self, changes: dict[bytes, tuple[bytes, int] | None]) -> None:
+        """Gives each key a value and a lease, or deletes it for None. That makes at most one revision."""
+        changes = {key: change for key, change in changes.items() if change or key in self.records}
+        self.revision += bool(changes)
+        for key, change in sorted(changes.items()):
+            before = self.now(key)
+            created, version = (self.revision, 1) if before is None else (before[2], before[4] + 1)
+            self._change(key, change and [key, change[0], created, self.revision, version, change[1]])
 
     def _delete(self, key: bytes, range_end: bytes, flags: int) -> list[Any]:
         found = [record for record in self.contents() if is_in(record[0], key, range_end)]
@@ -255,7 +298,7 @@ class StoreModel:
         before, known = self.revision, len(self.changes)
         results: list[list[Any]] = []
         chosen = self._choose(lists)
-        if any(each[0] == protocol.PUT and each[3] and not self._is_alive(each[3]) for each in chosen[1]):
+        if any(each[0] == protocol.PUT and each[3] and not self.is_alive(each[3]) for each in chosen[1]):
             return [protocol.LEASE_NOT_FOUND]
         whole = self._carry_out(chosen, results)
         self.revision = before + (len(self.changes) > known)
@@ -314,12 +357,21 @@ class StoreModel:
         return [protocol.OK, self.revision]
 
     def _grant(self, ttl_seconds: int, lease: int) -> list[Any]:
-        assert not lease, "nobody here chooses an id"
-        lease = self._index + self._id_offset
+        if lease in self.leases:
+            return [protocol.LEASE_EXISTS]
+        lease = self.grant_from(lease or self.index + self._id_offset, ttl_seconds)
+        return [protocol.OK, self.revision, lease, self.leases[lease].ttl_seconds]
+
+    def grant_from(self, lease: int, ttl_seconds: int) -> int:
+        """Grants the first id from this one on that is free."""
         while lease in self.leases:
             lease += 1
-        granted = self.leases[lease] = Lease(max(2, ttl_seconds), self._index)
-        return [protocol.OK, self.revision, lease, granted.ttl_seconds]
+        self.leases[lease] = Lease(max(2, ttl_seconds), self.index)
+        return lease
+
+    def drop_if_unused(self, lease: int) -> None:
+        if not any(record[5] == lease for record in self.records.values()):
+            self.leases.pop(lease, None)
 
     def _revoke(self, lease: int) -> list[Any]:
         if lease not in self.leases:
@@ -335,18 +387,20 @@ class StoreModel:
             self._change(record[0], None)
         return len(found)
 
-    def _is_alive(self, lease: int) -> bool:
+    def is_alive(self, lease: int) -> bool:
         known = self.leases.get(lease)
         return known is not None and (known.ends_at_ms is None or known.ends_at_ms >= self.time_ms)
 
     def _keep_alive(self, *leases: int) -> list[Any]:
-        ttls = []
-        for lease in leases:
-            known = self.leases[lease] if self._is_alive(lease) else None
-            if known is not None:
-                known.renewed_at, known.ends_at_ms = self._index, None
-            ttls.append(0 if known is None else known.ttl_seconds)
-        return [protocol.OK, self.revision, ttls]
+        return [protocol.OK, self.revision, [self.renew(lease) for lease in leases]]
+
+    def renew(self, lease: int) -> int:
+        """Returns its TTL, or 0 if it has ended."""
+        if not self.is_alive(lease):
+            return 0
+        known = self.leases[lease]
+        known.renewed_at, known.ends_at_ms = self.index, None
+        return known.ttl_seconds
 
     def _tick(self, *moments: int) -> list[Any]:
         is_stale = moments[-2] < self.time_ms
@@ -367,6 +421,10 @@ class StoreModel:
         return [protocol.OK, self.revision]
 
     def _change(self, key: bytes, record: Record | None) -> None:
+        if (before := self.records.pop(key, None)) and owns_lease(before) and self.version >= 6:
+            self._outlived.append(before[5])
+        if record is not None:
+            self.records[key] = record
         self.keys.setdefault(key, []).append(Change(self.revision, record))
         self.changes.append((self.revision, key, record))
 

@@ -236,6 +236,7 @@ def a_state_is_another(scene: Scene) -> None:
 
 def the_records_are_others(scene: Scene) -> None:
     scene.oracles.model.keys.clear()
+    scene.oracles.model.records.clear()
     scene.oracles.check_equal_states([scene.leader])
 
 
@@ -246,6 +247,7 @@ def a_restored_revision_is_another(scene: Scene) -> None:
 
 def the_restored_records_are_others(scene: Scene) -> None:
     scene.oracles.model.keys.clear()
+    scene.oracles.model.records.clear()
     scene.oracles.restored(scene.leader)
 
 
