@@ -17,9 +17,8 @@ from kvstore.gateway.refusals import Cause
 from kvstore.gateway.replies import Replies
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.fields import FIRST_ARGUMENT
-from kvstore.protocol.recipes import is_rate
+from kvstore.protocol.recipes import is_rate, refused_rate_body
 from kvstore.protocol.users import user_tag_and_body
-from kvstore.protocol_codes import INTERNAL_BYTE, REFUSED_RATE
 
 PassOn = Callable[[PendingFrame, list[bytes]], None]
 
@@ -72,4 +71,4 @@ class RateRefusals:
         tag, write = user_tag_and_body(body)
         question = _Question(self._replies, self._pass_on, frame, body)
         read = replace(frame, first_request_id=0, is_write=False, kind=protocol.READ, request=question)
-        self._pass_on(read, [tag + INTERNAL_BYTE + msgpack.packb((REFUSED_RATE, write))])
+        self._pass_on(read, [tag + refused_rate_body(write)])

@@ -11,7 +11,7 @@ from kvstore.state_machine.apply_budget import ApplyBudget
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.recipes.turn_times import TurnTimes
 from kvstore.state_machine.recipes.values import foreign_value
-from kvstore.state_machine.recipes.writer import Writer, put
+from kvstore.state_machine.recipes.writer import Writer
 from kvstore.state_machine.state import State
 
 _MAX_EXHAUSTED: Final = 16_384
@@ -45,10 +45,9 @@ class RateLimits(Writer):
         if has_turn or has_changed:
             self.exhausted.discard(key)
             if is_users:
-                self._commit(put(key, times.value(), flags=IGNORE_LEASE))
+                self._put(key, times.value(), flags=IGNORE_LEASE)
             else:
-                lease = self._leases.idle_lease(max(kept_ms, turn - now + period), now)
-                self._commit(put(key, times.value(), lease))
+                self._put(key, times.value(), self._leases.idle_lease(max(kept_ms, turn - now + period), now))
         elif len(self.exhausted) < _MAX_EXHAUSTED:
             self.exhausted.add(key)
         return turn if has_turn else 0, turn - now

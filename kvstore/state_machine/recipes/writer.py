@@ -10,7 +10,7 @@ from kvstore.protocol_codes import DELETE, MAX_KEY_BYTES, OK, PUT
 from kvstore.state_machine.apply_budget import ApplyBudget
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.state import State
-from kvstore.state_machine.transactions import Refused, Writing
+from kvstore.state_machine.transactions import Refused, Writing, put_alone
 
 
 def put(key: bytes, value: bytes, lease: int = 0, flags: int = 0) -> list[Any]:
@@ -36,6 +36,11 @@ class Writer:
     def _now_ms(self) -> int:
         """The time that a leader has last written into the log."""
         return self._state.history.doubts.told_ms
+
+    def _put(self, key: bytes, value: bytes, lease: int = 0, flags: int = 0) -> None:
+        """Is quicker than a transaction with one put. Raises Refused."""
+        put_alone(self._state.store, self._leases, key, value, lease, flags)
+        self._budget.charge_transaction(len(value), 1, 1)
 
     def _commit(self, *operations: list[Any], compares: list[list[Any]] | None = None) -> bytes:
         """Raises Refused, and then nothing is changed. No key may be put twice, or both put and deleted."""

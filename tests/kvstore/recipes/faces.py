@@ -22,7 +22,9 @@ FACES = {"threads": Client, "asyncio": AsyncClient}
 class NoClient:
     """For recipes whose steps a test takes itself."""
 
-    lowlevel = SimpleNamespace(timeout_seconds=5.0, unchecked=bare_name)
+    lowlevel = SimpleNamespace(
+        timeout_seconds=5.0, unchecked=bare_name, links=SimpleNamespace(cluster_version=6)
+    )
 
 
 class Face:

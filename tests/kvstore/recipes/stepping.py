@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from kvstore.client.steps import Change
+from kvstore.client.steps import Ask, Change
+from kvstore.protocol_codes import PLACE, WAIT
 
 
 def go_on(rng, alive):
@@ -11,7 +12,9 @@ def go_on(rng, alive):
     while has_moved:
         has_moved = False
         for one in rng.sample(alive, len(alive)):
-            was_waiting = isinstance(one.step, Change)
+            was_waiting = isinstance(one.step, Change) or (
+                isinstance(one.step, Ask) and one.step.call.kind == WAIT and one.step.call.body[1] == PLACE
+            )
             if one.go_on():
                 has_moved = True
                 wakes += was_waiting

@@ -16,7 +16,7 @@ from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
 from kvstore.recipes.double_barrier import _Member
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
 
 SIZE = 3
 ROUNDS = 4
@@ -152,7 +152,7 @@ def test_an_exception_ends_the_part_of_one_member(face):
 
 
 def member_of(store, size, wait_seconds=60.0):
-    return Contender(store, wait_seconds, b"/step", partial(_Member, size=size))
+    return Contender(store, wait_seconds, b"/step", partial(_Member, size=size, client=NoClient()))
 
 
 def take_steps(member, count=100):

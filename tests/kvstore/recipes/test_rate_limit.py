@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import random
+import copy
 import time
 
 import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.recipes import RateExceeded, RateLimit
-from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient, in_thread
+from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
 
 
 def test_a_turn_that_would_come_too_late_is_not_taken(face):
@@ -50,30 +50,12 @@ def test_each_call_of_a_function_waits_for_its_turn(cluster):
 
 def test_wrong_limits(face):
     client = face.client()
-    for limit in (0, 1001, 1.5, True):
+    for limit in (0, 10**9 + 1, 1.5, True):
         with pytest.raises(ValueError, match="limit"):
             RateLimit(client, "/rate", limit)
     for seconds in (0, -1, float("inf"), float("nan")):
         with pytest.raises(ValueError, match="seconds"):
             RateLimit(client, "/rate", 1, seconds)
-
-
-@pytest.mark.parametrize("seed", range(20))
-def test_a_free_turn_is_the_earliest_that_keeps_the_limit(seed):
-    rng = random.Random(seed)
-    limit, times = rng.randrange(1, 5), []
-    rate = RateLimit(NoClient(), "/rate", limit, 0.01)
-
-    def fits(turn):
-        both = sorted([*times, turn])
-        return all(later - each >= 10 for each, later in zip(both, both[limit:], strict=False))
-
-    for now in sorted(rng.choices(range(100), k=60)):
-        turn = rate._free_turn(rate._kept(times, now, limit), now)
-        assert turn == next(filter(fits, range(now, 10_000)))
-        times = sorted([*times, turn])
-        if rng.random() < 0.4 and times[-1] > now:
-            times.remove(rng.choice([each for each in times if each > now]))
 
 
 def test_a_cancelled_task_gives_its_turn_back(cluster, monkeypatch):
@@ -99,9 +81,11 @@ def test_a_block_that_may_not_wait_is_refused_and_a_lower_limit_hides_no_turns(f
     client = face.client()
     five, one = (RateLimit(client, "/rate", limit, 3600, wait_seconds=0) for limit in (5, 1))
     assert all(face.do(five.acquire) for _ in range(5))
-    assert one._kept(list(range(5)), 5, 1) == list(range(5))
-    with pytest.raises(RateExceeded, match="/rate has no free turn"):
-        face.within(five, lambda _: None).result(20)
+    with pytest.raises(RateExceeded, match="/rate has no free turn") as refused:
+        face.within(one, lambda _: None).result(20)
+    assert 0 < refused.value.retry_after_seconds <= 3600
+    assert copy.copy(refused.value).retry_after_seconds == refused.value.retry_after_seconds
+    assert not face.do(five.acquire)
 
 
 def test_a_key_of_an_earlier_version_counts_and_stays_a_sorted_list_of_numbers(face):

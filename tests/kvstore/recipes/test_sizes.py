@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvstore.client import HeldByAnother
 from kvstore.recipes import DoubleBarrier, Partitioner, Party, Semaphore, SizesDiffer
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
@@ -28,7 +29,7 @@ def test_a_client_that_is_about_to_be_refused_gets_no_other_one_refused():
     first, wrong, right = (Contender(store, 60.0, *place) for place in places)
     first.go_as_far_as_it_can()
     with pytest.raises(SizesDiffer):
-        wrong.go_on()  # its key stays until it revokes its lease
+        wrong.go_as_far_as_it_can()  # its key stays until it revokes its lease
     right.go_as_far_as_it_can()
     store.revoke(wrong.id)
     right.go_as_far_as_it_can()
@@ -54,3 +55,13 @@ def test_a_member_with_another_size_begins_no_round(face):
         face.do(DoubleBarrier(client, "/rounds", 1).acquire)
     assert face.do(client.get, "/rounds/round") is None
     assert face.within(barrier, lambda _: "done").result(WAIT_SECONDS) == first.result(WAIT_SECONDS)
+
+
+def test_no_slot_is_given_beside_a_lock_of_the_same_name(face):
+    client = face.client()
+    slots = Semaphore(client, "/slots", 3, wait_seconds=0)
+    lock = face.do(client.lock("/slots").acquire)
+    with pytest.raises(HeldByAnother):
+        face.do(slots.acquire)
+    face.do(lock.release)
+    assert face.do(slots.acquire).token

@@ -10,7 +10,7 @@ import pytest
 from kvstore.client import AsyncClient, Client, NotHeld
 from kvstore.client.locks.waits import OuterHolds
 from kvstore.recipes import Barrier, DoubleBarrier, Jobs, Queue, RateLimit, Schedule, Semaphore
-from kvstore.recipes.queue import _Claim
+from kvstore.recipes.queue_claim import Claim
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
 from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up
@@ -154,14 +154,14 @@ def test_a_scheduled_run_that_lost_its_claim_gets_its_lock(client):
 
 
 def test_a_job_that_was_claimed_as_the_slot_was_lost_keeps_its_only_attempt(client, monkeypatch):
-    def claim_and_lose(place, seconds_left, claim=_Claim.wait_for_turn):
+    def claim_and_lose(place, seconds_left, claim=Claim.wait_for_turn):
         yield from claim(place, seconds_left)
         lapse(slot)
 
     jobs = Queue(client, "/inner", max_attempts=1, ttl_seconds=LONG_TTL)
     jobs.put("mail")
     with monkeypatch.context() as patch, pytest.raises(NotHeld, match="during a wait"), slots(client) as slot:
-        patch.setattr(_Claim, "wait_for_turn", claim_and_lose)
+        patch.setattr(Claim, "wait_for_turn", claim_and_lose)
         jobs.take()
     with jobs.take(wait_seconds=0) as again:
         assert again.attempt == 1

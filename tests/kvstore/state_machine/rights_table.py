@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 from kvstore import protocol, protocol_codes
 from kvstore.protocol import history, leases, limits
 from kvstore.protocol.key_paths import tree_range
+from kvstore.protocol.recipes import refused_rate_body
 from kvstore.protocol.transaction_encoding import encode_list, read_transaction_body, transaction_body
-from kvstore.protocol.turns import turn_body
+from kvstore.protocol.turns import place_body, turn_body
 from kvstore.protocol.users import Right, may_body, user_body, users_body
 from kvstore.protocol_codes import (
     ADMINISTERS,
@@ -95,6 +96,7 @@ PUT = (protocol_codes.PUT, b"/app/a", b"new", 0, 0)
 GET = (protocol_codes.RANGE, b"/app/a", b"", 0, 0, 0)
 PUT_SECRET = (protocol_codes.PUT, b"/b", b"new", 0, 0)
 GET_SECRET = (protocol_codes.RANGE, b"/b", b"", 0, 0, 0)
+RATE = protocol_codes.RATE, b"/app/r", 1, 1, 0, 0, 1
 TABLE: dict[str, Row] = {
     "put": Row(protocol_codes.PUT, write(*PUT), WRITERS),
     "put elsewhere": Row(protocol_codes.PUT, write(*PUT_SECRET), {"admin"}),
@@ -302,4 +304,25 @@ TABLE: dict[str, Row] = {
         lambda asker: protocol.remembered_body(asker.session, 1, b"\x91\x00"),
         EVERYBODY,
     ),
+    "add": Row(protocol_codes.ADD, write(protocol_codes.ADD, b"/app/n", b"1"), BOTH),
+    "put with a TTL": Row(
+        protocol_codes.PUT_TTL, write(protocol_codes.PUT_TTL, b"/app/a", b"", 9, 0, b""), WRITERS
+    ),
+    "take a turn": Row(protocol_codes.RATE, write(*RATE), BOTH),
+    "ask whether a turn is refused": Row(
+        protocol_codes.REFUSED_RATE, lambda asker: refused_rate_body(write(*RATE)(asker)), EVERYBODY
+    ),
+    "enqueue": Row(
+        protocol_codes.ENQUEUE, write(protocol_codes.ENQUEUE, b"/app", 0, 0, b"", 0, b""), WRITERS
+    ),
+    "take a job": Row(
+        protocol_codes.TAKE, lambda asker: write(protocol_codes.TAKE, b"/app", asker.lease, 1)(asker), BOTH
+    ),
+    "finish a job": Row(
+        protocol_codes.FINISH,
+        lambda asker: write(protocol_codes.FINISH, b"/app", asker.lease, 0, 0, 0, "", 0)(asker),
+        BOTH,
+    ),
+    "wait for a slot": Row(protocol_codes.PLACE, lambda _: place_body(b"/app", 2, 1, 1, 0), READERS),
+    "wait for a job elsewhere": Row(protocol_codes.PLACE, lambda _: place_body(b"/b", 0, 1, 1, 0), {"admin"}),
 }

@@ -25,13 +25,15 @@ from tests.harness.old_commands import version_bodies
 from tests.kvstore.state_machine.rights_table import APP, FOREIGN_LEASE, RIGHTS, TABLE, Asker
 from tests.kvstore.state_machine.user_log import UserLog
 
+OWN_READS = {protocol_codes.MAY, protocol_codes.REMEMBERED, protocol_codes.REFUSED_RATE}
+
 
 class World:
     """A store with keys, sessions and leases of root and of each user. Owned by a test."""
 
     def __init__(self) -> None:
         self.log = UserLog()
-        self.log.apply(*version_bodies(4, 1000))
+        self.log.apply(*version_bodies(protocol_codes.CLUSTER_VERSION, 1000))
         mark = user_tag_of(self.log.add("stranger"))
         self.log.apply(mark + leases.grant_body(0, 0, 0, 60, FOREIGN_LEASE))
         self.log.put(b"/app/a")
@@ -53,11 +55,11 @@ class World:
 
 def test_each_row_has_a_judge_unless_only_a_leader_proposes_it() -> None:
     of_users = {code for code, row in OPERATIONS.items() if row.needs is not Needs.LEADER}
-    assert Judge(None).judges.keys() == of_users | {protocol_codes.MAY, protocol_codes.REMEMBERED}
+    assert Judge(None).judges.keys() == of_users | OWN_READS
 
 
 def test_the_table_has_every_operation() -> None:
-    known = _WRITE_CHECKS.keys() | _READ_CHECKS.keys() | {protocol_codes.MAY, protocol_codes.REMEMBERED}
+    known = _WRITE_CHECKS.keys() | _READ_CHECKS.keys() | OWN_READS
     assert {row.operation for row in TABLE.values()} == known
 
 

@@ -31,6 +31,7 @@ from kvstore.protocol_codes import (
     TELL_TIME,
 )
 from kvstore.state_machine.apply_budget import MAX_RESULTS_BYTES, UNASKED_BYTES, UNASKED_PUTS
+from tests.harness.old_commands import version_bodies
 from tests.kvstore.state_machine.machine_log import Log
 
 GET = (protocol.RANGE, b"k", b"", 0, 0, 0)
@@ -97,19 +98,36 @@ OTHERS: dict[int, bytes] = {
     codes.NOTE_ARCHIVE: of(codes.NOTE_ARCHIVE, "a", 1, 0, 0),
     codes.FORGET_ARCHIVE: of(codes.FORGET_ARCHIVE, ""),
     codes.CONFIRM_USERS: of(codes.CONFIRM_USERS),
+    codes.PUT_TTL: of(codes.PUT_TTL, b"k", b"", 9, 0, b""),
+    codes.ENQUEUE: of(codes.ENQUEUE, b"q", 0, 0, b"", 0, b"job"),
+    codes.TAKE: of(codes.TAKE, b"q", 1, 0),
+}
+SHORT: dict[int, bytes] = {
+    codes.ADD: of(codes.ADD, b"n", b"1"),
+    codes.RATE: of(codes.RATE, b"r", 9, 9, 0, 0, 1),
+    codes.FINISH: of(codes.FINISH, b"q", 1, 0, 0, 0, "", 0),
 }
 
 
 def test_there_is_no_other_operation() -> None:
     sessions = {protocol.OPEN_SESSION, protocol.CLOSE_SESSION}
-    assert {protocol.PUT, *OTHERS} == {*Log().machine._commands, *sessions}
+    assert {protocol.PUT, *OTHERS, *SHORT} == {*Log().machine._commands, *sessions}
 
 
 @pytest.mark.parametrize("body", [*OTHERS.values(), b"", b"\x90" * 2000], ids=lambda body: body[:12].hex())
 def test_the_time_is_asked_for_behind_each_command_that_is_no_put(body: bytes) -> None:
     log = Log()
     log.put(b"k")
+    if body in [OTHERS.get(code) for code in codes.RECIPES]:
+        log.apply(*version_bodies(6, 1))
     assert set(turns_of(log, [body] * 50)) == {1}
+
+
+@pytest.mark.parametrize("operation", SHORT)
+def test_the_short_commands_of_recipes_count_as_puts_do(operation: int) -> None:
+    log = Log()
+    log.apply(*version_bodies(6, 1))
+    assert 1 < max(turns_of(log, [SHORT[operation]] * 200)) <= UNASKED_PUTS
 
 
 def test_short_transactions_and_single_deletes_count_by_the_keys_that_they_look_at() -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
+
 import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli
-from kvstore.client import Client
+from kvstore.client import AsyncClient, Client, Compare, ConditionFailed
 from kvstore.errors import EmptyKey, KeyNotFound, TooLarge
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.recipes.faces import FACES, Face
@@ -15,6 +18,7 @@ from tests.kvstore.recipes.faces import FACES, Face
 @pytest.fixture
 def cluster():
     with FakeCluster(3) as cluster:
+        cluster.tell_time(1.0)
         yield cluster
 
 
@@ -33,11 +37,29 @@ def test_the_key_ends_with_a_lease_that_nobody_renews(face):
     assert (item.value, item.mod_revision, result.previous.value) == (b"new", result.revision, b"old")
     assert face.do(client.lease_info, item.lease).ttl_seconds == 60
     face.do(client.put, "/app/a", "", ttl_seconds=90, ignore_value=True)
-    face.do(client.revoke_lease, item.lease)
     item = face.do(client.get, "/app/a")
-    assert item.value == b"new"
+    assert item.value == b"new" and face.do(client.leases).ids == [item.lease]
     face.do(client.revoke_lease, item.lease)
     assert face.do(client.get, "/app/a") is None
+
+
+def test_a_condition_is_about_the_keys_of_the_client(face):
+    client = face.client()
+    put = partial(face.do, client.under("/app").put, "/a", ttl_seconds=60, message="mine")
+    face.do(client.put, "/a", "of another")
+    assert put("first", when=Compare.is_absent("/a")).revision
+    with pytest.raises(ConditionFailed):
+        put("second", when=[Compare.exists("/a"), Compare.is_absent("/a")])
+    assert face.do(client.get, "/app/a").value == b"first" and len(face.do(client.leases).ids) == 1
+
+
+def test_it_keeps_its_place_among_the_writes_of_an_async_client(cluster):
+    async def main():
+        async with AsyncClient(cluster.endpoints) as client:
+            await asyncio.gather(client.put("/a", "first", ttl_seconds=60), client.put("/a", "last"))
+            return await client.get("/a")
+
+    assert asyncio.run(main()).value == b"last"
 
 
 def test_a_put_that_fails_leaves_no_lease(face):
@@ -50,6 +72,9 @@ def test_a_put_that_fails_leaves_no_lease(face):
         (TooLarge, "/a", {"message": "x" * 999}),
         *((ValueError, "/a", {"ttl_seconds": each}) for each in (0, -1, float("inf"), float("nan"))),
         (TypeError, "/a", {"ttl_seconds": [5]}),
+        (TypeError, "/a", {"when": "absent"}),
+        (TypeError, "/a", {"when": None}),
+        (ValueError, "/a", {"when": Compare.is_absent("/a"), "ttl_seconds": None}),
     ]:
         with pytest.raises(error):
             face.do(client.put, key, "", **{"ttl_seconds": 60} | options)

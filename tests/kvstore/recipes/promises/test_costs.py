@@ -28,9 +28,6 @@ from tests.harness.client_world import SEEDS, new_world, pass_time
 
 FEW = 10
 ABOUT_TEN = 14
-# Callers that race for one key at the same moment pause at random, for longer each time. So each needs a few
-# more attempts among ten times as many.
-RACING = 25
 
 
 class Shop(BaseModel):
@@ -122,8 +119,7 @@ def test_ten_times_the_callers(recipe, clients, seed):
         requests_of(CALLS[recipe], callers, 1 if clients == "one client" else callers, seed)
         for callers in (FEW, 10 * FEW)
     )
-    has_races = "draining" in recipe or (clients != "one client" and recipe.endswith(("counter", "limit")))
-    assert many <= (RACING if has_races else ABOUT_TEN) * few
+    assert many <= ABOUT_TEN * few
 
 
 def delayed_jobs(count):

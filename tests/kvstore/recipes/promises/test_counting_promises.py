@@ -6,7 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from kvstore.errors import NotApplied
+from kvstore.client.errors import is_outage
+from kvstore.errors import AssentError, NotApplied
 from kvstore.recipes import Counter, RateLimit
 
 LATE_SECONDS = 0.45  # a call may begin 0.1 s after its turn, and four times that after two missed turns
@@ -109,8 +110,9 @@ def test_a_backlog_outlasts_an_outage_of_which_new_callers_are_told(world):
     rate, counter = RateLimit(program.client, "/it", 2), Counter(program.client, "/number")
 
     async def fails(method):
-        with pytest.raises(NotApplied):
+        with pytest.raises(AssentError) as failure:
             await method()
+        assert is_outage(failure.value)
 
     tasks = [program.start(rate.acquire) for _ in range(10)]
     world.run(1.5)

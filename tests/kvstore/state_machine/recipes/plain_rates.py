@@ -10,6 +10,7 @@ import re
 EXACT_TURNS = 1000
 RUNS = 64
 GAP_PLACES = 16
+SPARE_WORDS = 16
 
 
 def is_kept(times, limit, period):
@@ -79,8 +80,10 @@ class PlainRate:
         else:
             self.words.insert(place, [turn, 1])
         has_runs = self.has_runs or self.limit > EXACT_TURNS
-        since = now - max(self.period, kept_ms if has_runs else 0)
-        while self.words[0][0] <= since and sum(time <= now for time, _ in self.words) > self.most:
+        while (spare := sum(time <= now for time, _ in self.words) - self.most) > 0:
+            is_needed_longer = has_runs or (spare <= SPARE_WORDS and kept_ms > max(2000, 2 * self.period))
+            if self.words[0][0] > now - max(self.period, kept_ms if is_needed_longer else 0):
+                break
             if self._needs_oldest(now):
                 break
             del self.words[0]
