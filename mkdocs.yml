@@ -185,3 +185,4 @@ nav:
           - docs/decisions/0035-a-grace-moves-no-end.md
           - docs/decisions/0036-a-class-keeps-its-past.md
           - docs/decisions/0037-the-node-waits-for-a-lock.md
+          - docs/decisions/0038-the-node-decides-a-recipe.md

@@ -3,13 +3,14 @@
 It needs `pip install fastapi uvicorn 'assentd[settings]'`. docs/fastapi.md explains each part.
 """
 
+import math
 from collections.abc import AsyncIterator, Iterator
 from typing import Annotated
 
 from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
-from assentd import AssentError, AsyncLock, HeldByAnother, Lock, Operation
+from assentd import AssentError, AsyncLock, HeldByAnother, Lock, Operation, RateExceeded, RateLimit
 from examples.fastapi_shop import Shop, lifespan
 
 app = FastAPI(lifespan=lifespan)
@@ -18,6 +19,12 @@ app = FastAPI(lifespan=lifespan)
 @app.exception_handler(AssentError)
 async def explain(request: Request, error: AssentError) -> JSONResponse:
     return JSONResponse({"detail": str(error)}, 409 if isinstance(error, HeldByAnother) else 503)
+
+
+@app.exception_handler(RateExceeded)
+async def slow_down(request: Request, error: RateExceeded) -> JSONResponse:
+    seconds = math.ceil(error.retry_after_seconds)
+    return JSONResponse({"detail": "too many requests"}, 429, {"Retry-After": str(seconds)})
 
 
 async def the_shop(request: Request) -> Shop:
@@ -49,6 +56,12 @@ async def deposit(
         raise HTTPException(503, "the lock was lost, and nothing was written")
     await shop.mails.put(f"Account {account} has {balance} now.")
     return balance
+
+
+@app.post("/accounts/{account}/statements")
+async def order_statement(account: int, shop: TheShop) -> None:
+    async with RateLimit(shop.client, f"/shop/limits/{account}", 3, "1m", wait_seconds=0):
+        await shop.mails.put(f"The statement of account {account}.")
 
 
 def numbering_lock(shop: TheShop) -> Iterator[Lock]:

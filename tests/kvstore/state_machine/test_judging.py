@@ -122,7 +122,7 @@ def test_root_acts_for_a_user_in_its_own_session_and_no_key_can() -> None:
     for first, name, code in ((1, "owner", OK), (101, "key", protocol.SESSION_EXPIRED)):
         put = protocol.put_body(session, first, 1, b"/app/a", b"")
         assert world.write(name, put)[0] == code
-        assert world.read(name, protocol.remembered_body(session, 1, b"\x91\x00"))[0] == code
+        assert world.read(name, protocol.remembered_body(session, 999, b"\x91\x00"))[0] == code
         mark = user_tag_of(world.users[name])
         puts = [mark + protocol.put_body(session, first + more, 1, b"/app/a", b"") for more in range(1, 30)]
         assert {result[0] for result in world.log.apply(*puts)} == {code}
