@@ -19,6 +19,8 @@ from typing import Any, Final, TypeAlias
 
 import msgpack
 
+from kvstore.protocol.recipes import IDLE_LEASES
+
 MIN_TTL_SECONDS: Final = 2  # a shorter TTL is raised to this
 MILLISECONDS: Final = 1000  # of a second
 NEVER_MS: Final = 1 << 62
@@ -47,6 +49,7 @@ class Leases:
         self._held: dict[int, int] = {}  # how often each user is in _owners, if at all
         self._checksum = 0  # sum of _lease_sum over all leases
         # Not part of the replicated state:
+        self._idle_count = 0  # of the leases in IDLE_LEASES
         self._counted_ms = 0  # the highest time in the last tick
         self._earliest_ms = NEVER_MS  # no lease ends before this time
         self.next_end_ms = NEVER_MS  # the next end after the time of the last call of ended()
@@ -72,6 +75,11 @@ class Leases:
     def counted_ms(self) -> int:
         """The leader's count at the last tick. It is ahead of `time_ms` only during a grace."""
         return max(self._counted_ms, self.time_ms)
+
+    @property
+    def are_held(self) -> bool:
+        """Whether any lease has a holder, who renews it. The others only remove idle keys."""
+        return len(self._ttls) > self._idle_count
 
     def ids(self) -> list[int]:
         return sorted(self._ttls)
@@ -102,6 +110,7 @@ class Leases:
         return ttl_seconds
 
     def _give(self, lease: int, owner: int) -> None:
+        self._idle_count += lease in IDLE_LEASES
         if owner:
             self._owners[lease] = owner
             self._held[owner] = self._held.get(owner, 0) + 1
@@ -110,6 +119,7 @@ class Leases:
     def drop(self, lease: int) -> None:
         """Removes a lease, whatever time it has left."""
         ttl_seconds, ends_at_ms = self._ttls.pop(lease), self._ends.pop(lease)
+        self._idle_count -= lease in IDLE_LEASES
         if owner := self._owners.pop(lease, 0):
             self._checksum -= _owner_sum(lease, owner)
             self._held[owner] -= 1

@@ -10,6 +10,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.protocol import leases as bodies
+from kvstore.protocol.recipes import IDLE_LEASES
 from kvstore.state_machine import lease_expiry
 from kvstore.state_machine.compaction_policy import MANY_DELETED, Compactor, HistoryPolicy, KeptHistory
 from kvstore.state_machine.lease_clock import GRACE_MS, TICK_SECONDS
@@ -48,6 +49,20 @@ def test_without_leases_nothing_is_wanted_and_ticks_end_with_the_last() -> None:
     cluster.log.revoke(7)
     cluster.run(10)
     assert cluster.log.machine.applied_index == ticks + 2
+
+
+def test_the_leases_of_idle_keys_need_few_ticks_and_still_end_in_time() -> None:
+    cluster, idle = Cluster(), IDLE_LEASES.start
+    cluster.lead(0)
+    cluster.grant(200, idle)
+    cluster.run(100)
+    cluster.lead(1)
+    cluster.run(50)
+    assert cluster.log.machine.applied_index <= 5
+    cluster.grant(5, 7)
+    granted_at = cluster.seconds
+    assert 5 <= cluster.run_until_ended(7) - granted_at <= 5 + LATE_SECONDS
+    assert 200 <= cluster.run_until_ended(idle) <= 201
 
 
 @pytest.mark.parametrize("phase", [0.0, 0.1, 0.2, 0.3, 0.4])
