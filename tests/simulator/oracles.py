@@ -551,6 +551,8 @@ class Oracles:
             records = [list(record) for record in store.range(b"\x00", b"\x00").records]
             if records != self.model.contents():
                 raise Violation(f"{node.name} holds {records}, expected {self.model.contents()}")
+            if (leases := node.machine.inner.leases.ids()) != sorted(self.model.leases):
+                raise Violation(f"{node.name} has the leases {leases}, expected {sorted(self.model.leases)}")
             self.stamping.check(node)
 
     def command_of(self, index: Index, term: Term) -> bytes | None:

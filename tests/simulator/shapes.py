@@ -14,6 +14,8 @@ short a window. Besides the checks of every run, this must hold:
 - `locks` and `seeded-locks`: a lock has one holder or only readers, tokens rise, and turns come in order. A
   node ends a wait as soon as it has a reason. After the faults, a free lock is taken soon.
 - `pulsed`: a pulse makes no watch miss an event, or promise a revision too early.
+- `recipes` and `wrong-date`: no job is lost or held twice, a counter is exact, and no semaphore or rate limit
+  is exceeded. No waiter sleeps while a job or a slot is free for it, and no lease is left behind.
 - `returns`: no lease expires early or gets two grace periods. A restarted node serves no stale data.
 - `service`, in each fourth seed: round trips of clients take up to 5 s, or syncs up to 2.4 s. Calls, watches
   and leases that allow five times as long never fail. 10 s after the end, calls take under 1 s.
@@ -320,6 +322,17 @@ def seeded_locking(swarm: Swarm) -> Swarm:
     return replace(seeded(locking(swarm)), has_users=False)
 
 
+def with_recipes(swarm: Swarm) -> Swarm:
+    """The drawn trouble, with the users of recipes beside one other client."""
+    return replace(locking(swarm), has_users=False)
+
+
+def wrongly_dated(swarm: Swarm) -> Swarm:
+    """Leaders come and go among nodes that know each other's dates, because none restarts or answers late."""
+    sound = replace(ailing(swarm), clients=1, keys=3, think_seconds=0.2, trees=True, chunk_bytes=4096)
+    return replace(sound, transfers=True, partitions=swarm.partitions, calm=2.0 + 2 * swarm.partitions)
+
+
 def returning(swarm: Swarm) -> Swarm:
     """For outages, in a world that is otherwise sound. Logs are long, and take their time to apply."""
     return replace(
@@ -345,8 +358,10 @@ BEGINNINGS = "beginnings"
 JSON = "json"
 LIBRARY = "library"
 LOCKS = "locks"
+RECIPES = "recipes"
 RETURNS = "returns"
 SEEDED_LOCKS = "seeded-locks"
+WRONG_DATE = "wrong-date"
 
 SHAPES: dict[str, Shape] = {
     DRAWN: lambda swarm: swarm,
@@ -369,6 +384,7 @@ SHAPES: dict[str, Shape] = {
     "peaceful": peaceful,
     "plain": plain,
     "pulsed": pulsed,
+    RECIPES: with_recipes,
     "reshuffled": reshuffled,
     "restless": restless,
     RETURNS: returning,
@@ -379,4 +395,5 @@ SHAPES: dict[str, Shape] = {
     "transacting": transacting,
     "upgrading": upgrading,
     "wiped": wiped,
+    WRONG_DATE: wrongly_dated,
 }

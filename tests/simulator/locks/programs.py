@@ -62,6 +62,9 @@ class Process:
             step = steps.throw(error) if error else steps.send(outcome)
         except StopIteration:
             return
+        self._carry_out(step, steps)
+
+    def _carry_out(self, step: Any, steps: Steps[None]) -> None:
         now = self._schedule.now
         if isinstance(step, Sleep):
             self._schedule.after(step.seconds, partial(self.run, steps))
