@@ -121,6 +121,6 @@ class Claim(Turn):
                 self.is_ending = self.has_ended
         return was_held
 
-    def pass_up(self) -> Steps[None]:
+    def pass_up(self, seconds: float | None = None) -> Steps[None]:
         """Gives the attempt back, or the job could die without having run."""
-        yield from self.finish(recipes.UNSEEN, 0, "", None, ends_lease=True)
+        yield from self.finish(recipes.UNSEEN, 0, "", seconds, ends_lease=True)
