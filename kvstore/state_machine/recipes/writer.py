@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from kvstore.protocol.arguments import KEY_TOO_LARGE
 from kvstore.protocol.transaction_encoding import Transaction
@@ -11,6 +11,8 @@ from kvstore.state_machine.apply_budget import ApplyBudget
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.state import State
 from kvstore.state_machine.transactions import Refused, Writing
+
+_LATEST_MS: Final = 10**14  # with any span, a time keeps the 15 digits that keys and values have for it
 
 
 def put(key: bytes, value: bytes, lease: int = 0, flags: int = 0) -> list[Any]:
@@ -35,7 +37,7 @@ class Writer:
     @property
     def _now_ms(self) -> int:
         """The time that a leader has last written into the log."""
-        return self._state.history.doubts.told_ms
+        return min(self._state.history.doubts.told_ms, _LATEST_MS)
 
     def _commit(self, *operations: list[Any], compares: list[list[Any]] | None = None) -> bytes:
         """Raises Refused, and then nothing is changed. No key may be put twice, or both put and deleted."""
