@@ -49,6 +49,8 @@ campaign-service: $(VENV)/.test
 	$(BIN)/python -m tests.simulator --shape json --seeds $(SEEDS) --first $(FIRST) --seconds 10 || failed=1; \
 	$(BIN)/python -m tests.simulator --shape locks --seeds $(SEEDS) --first $(FIRST) --seconds 10 || failed=1; \
 	$(BIN)/python -m tests.simulator --shape seeded-locks --seeds $(SEEDS) --first $(FIRST) --seconds 10 || failed=1; \
+	$(BIN)/python -m tests.simulator --shape recipes --seeds $(SEEDS) --first $(FIRST) --seconds 6 || failed=1; \
+	$(BIN)/python -m tests.simulator --shape wrong-date --seeds $(SEEDS) --first $(FIRST) --seconds 6 || failed=1; \
 	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST) && exit $$failed
 
 ## [FIRST=1] [MINUTES=15] Outages of any length and restarts behind a long log, with real nodes: no lease
@@ -140,7 +142,9 @@ campaign-fuzz: $(VENV)/.test
 	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \
 	  tests/cluster/test_etcd_garbage.py tests/kvstore/etcd/http2/test_http2.py tests/kvstore/archive/test_formats.py \
 	  tests/kvstore/backup/test_bbolt.py tests/raft/replicated/test_values.py \
-	  tests/kvstore/gateway/json/test_json_mistakes.py tests/kvstore/protocol/test_wait_frames.py
+	  tests/kvstore/gateway/json/test_json_mistakes.py tests/kvstore/protocol/test_wait_frames.py \
+	  tests/kvstore/protocol/test_recipe_bodies.py tests/kvstore/state_machine/recipes/test_random_logs.py \
+	  tests/kvstore/state_machine/recipes/test_turn_times.py
 
 ## Kill a node a hundred times while it receives snapshots; half a minute
 campaign-kills: $(VENV)/.test

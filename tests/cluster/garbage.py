@@ -14,6 +14,7 @@ from actors.address import Address
 from actors.frame_header import Header, encode_prefix
 from kvstore import protocol
 from tests.harness.odd_json import broken_json, odd_json
+from tests.harness.odd_recipes import odd_recipes
 from tests.harness.odd_turns import odd_turns
 
 GIANT_BYTES = 100 << 20
@@ -74,7 +75,7 @@ def poison_body(rng: random.Random) -> bytes:
 
 PAYLOADS: list[Callable[[random.Random], bytes]] = [
     random_bytes, truncated, deep, bomb, false_lengths, wrong_version, unknown_tag, wrong_types, poison_body,
-    odd_json, broken_json, odd_turns,
+    odd_json, broken_json, odd_turns, odd_recipes,
 ]  # fmt: skip
 
 

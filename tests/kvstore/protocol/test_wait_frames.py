@@ -1,4 +1,4 @@
-"""TURN and WAIT: bad input gets bad_request, and changes nothing. ASSENT_FUZZ_SECONDS runs longer."""
+"""TURN, PLACE and WAIT: bad input is refused, and changes nothing. ASSENT_FUZZ_SECONDS runs longer."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.protocol import BAD_REQUEST, OK, MalformedFrame, Refusal, leases
-from kvstore.protocol.turns import turn_body
+from kvstore.protocol.turns import place_body, turn_body
 from kvstore.protocol_codes import WAIT
 from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
@@ -57,6 +57,7 @@ def test_each_body_gets_its_own_answer_and_a_wrong_one_changes_nothing(seed):
         kind = rng.choice([WAIT, WAIT, protocol.READ, protocol.STALE_READ])
         choices = [
             (turn_body(b"/7", 0, 7, token, 60_000), (OK, HELD)),
+            (place_body(b"/7", 1, 7, token, 60_000), (OK, HELD)),
             (msgpack.packb(right_turn(rng)), (OK, GONE)),
             (turn_body(b"", 0, 7, token, 0), (protocol.EMPTY_KEY, None)),
             (turn_body(b"k" * 4097, 0, 7, token, 0), (protocol.TOO_LARGE, None)),

@@ -239,15 +239,15 @@ ALMOST_COMMANDS = st.tuples(
     st.sampled_from([0, 0, 1, 7]),
     st.integers(0, 3),
     st.integers(0, 3),
-    st.integers(0, 12),
+    st.integers(0, 12) | st.sampled_from(protocol_codes.RECIPES),
     st.lists(ITEMS, max_size=6),
 ).map(lambda parts: msgpack.packb([*parts[:4], *parts[4]]))
-ALMOST_READS = st.tuples(st.sampled_from([16, 17, 18, 19, 20, 21, 22, 52]), st.lists(ITEMS, max_size=6)).map(
-    lambda parts: msgpack.packb([parts[0], *parts[1]])
-)
+ALMOST_READS = st.tuples(
+    st.sampled_from([16, 17, 18, 19, 20, 21, 22, 52, 59]), st.lists(ITEMS, max_size=6)
+).map(lambda parts: msgpack.packb([parts[0], *parts[1]]))
 
 
-ALMOST_INTERNAL = st.tuples(st.sampled_from([32, 33, 34, 35, 1]), st.lists(ITEMS, max_size=4)).map(
+ALMOST_INTERNAL = st.tuples(st.sampled_from([32, 33, 34, 35, 60, 1]), st.lists(ITEMS, max_size=4)).map(
     lambda parts: protocol.INTERNAL_BYTE + msgpack.packb([parts[0], *parts[1]])
 )
 

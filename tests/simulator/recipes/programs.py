@@ -8,6 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from kvstore.client.engine.core import ClientCore
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
@@ -40,6 +41,11 @@ PATIENCE_SECONDS = 0.0, 0.3, 60.0, 60.0, 60.0
 
 class Sender(Process):
     """Also carries out the steps that send calls ahead, and plain calls."""
+
+    @property
+    def lowlevel(self) -> ClientCore:
+        """A slot looks for the cluster version in the links."""
+        return self._client.core
 
     def _carry_out(self, step: Any, steps: Steps[None]) -> None:
         if isinstance(step, Send):
