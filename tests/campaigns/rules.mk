@@ -136,7 +136,7 @@ campaign-garbage: $(VENV)/.test
 	$(BIN)/python -m tests.cluster.habit_search --seconds $(SECONDS) --first $(FIRST)
 
 ## [SECONDS=30] [FIRST=1] Send broken HTTP/2, protobuf and JSON to the etcd proxy, send odd JSON to a node,
-## and read damaged files
+## read damaged files, and apply random logs of recipes
 campaign-fuzz: $(VENV)/.test
 	ASSENT_FUZZ_SECONDS=$(SECONDS) ASSENT_FUZZ_SEED=$(FIRST) $(BIN)/python -m pytest -n 2 \
 	  -o faulthandler_timeout=$$(($(SECONDS) + 300)) \

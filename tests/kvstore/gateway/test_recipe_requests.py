@@ -1,4 +1,4 @@
-"""What a leader adds to the commands of recipes: the time that they get, and refusals from a read."""
+"""What a leader adds to the commands of recipes: their time, refusals from a read, and wake-ups."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ import pytest
 from kvstore import protocol
 from kvstore.protocol import OK
 from kvstore.protocol.history import with_message
+from kvstore.protocol.leases import grant_body
+from kvstore.protocol.turns import HELD, place_body
+from kvstore.protocol_codes import WAIT
 from tests.harness.memory_cluster import DATE, MemoryCluster
-from tests.kvstore.state_machine.recipes.recipe_log import add, body_of, enqueue, rate
+from tests.kvstore.state_machine.recipes.recipe_log import QUEUE, add, body_of, enqueue, rate, take
 
 HOUR_MS = 3_600_000
 
@@ -78,3 +81,20 @@ def test_what_a_read_does_not_refuse_is_carried_out_once():
     for given_back in turn, second:
         scene.call(body_of(rate(period_ms=HOUR_MS, unused_ms=given_back[0], takes=0)))
     assert scene.call(body_of(refused))[0][1] == 0
+
+
+def test_jobs_wake_as_many_waiters_before_any_of_them_takes_one():
+    scene, waiters = Scene(), []
+    for lease in 1, 2, 3:
+        _, [_, token] = scene.call(grant_body(0, 0, 0, 60, lease), body_of(take(lease, joins=1)))
+        waiters.append(scene.cluster.client(scene.leader))
+        waiters[-1].ask(WAIT, [place_body(QUEUE, 0, lease, token, 30_000)])
+
+    def states_after(seconds):
+        scene.cluster.run(seconds)
+        return [[protocol.split_results(reply.blob, 1)[0][2] for reply in each.replies()] for each in waiters]
+
+    assert states_after(0.1) == [[], [], []]
+    scene.call(body_of(enqueue(b"a", b"b")), body_of(enqueue(b"later", delay_ms=1000)))
+    assert states_after(0.9) == [[HELD], [HELD], []]
+    assert states_after(0.2) == [[], [], [HELD]]

@@ -11,12 +11,12 @@ import pytest
 from kvstore import protocol_codes as codes
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.history import time_body
-from kvstore.protocol.recipes import is_rate, may_need_time
+from kvstore.protocol.recipes import is_rate, may_need_time, refused_rate_body
 from kvstore.protocol.turns import place_body
 from kvstore.protocol.users import user_tag_of
 from tests.harness.draws import draws
 from tests.harness.odd_recipes import LARGEST, any_encoding, right_recipe, wrong_recipe
-from tests.kvstore.state_machine.recipes.recipe_log import START_MS, RecipeLog, refusal_body
+from tests.kvstore.state_machine.recipes.recipe_log import START_MS, RecipeLog
 
 FIRST = int(os.environ.get("ASSENT_FUZZ_SEED", "0"))
 SEEDS = draws(range(FIRST, FIRST + 4 + int(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))))
@@ -50,7 +50,7 @@ def test_a_command_with_a_mistake_is_refused_and_changes_nothing(seed):
     for _ in range(500):
         body = wrong_recipe(rng)
         assert log.one(body)[0] == log.ask(body)[0] == codes.BAD_REQUEST, body
-        assert log.ask(refusal_body(body)) == [codes.OK, 1]
+        assert log.ask(refused_rate_body(body)) == [codes.OK, 1]
     assert log.machine.digest() == before
 
 
@@ -73,7 +73,7 @@ def test_commands_at_their_bounds_never_raise_whatever_the_date_and_the_values(s
         results = log.apply(*before, msgpack.packb(command))
         assert other.apply(*before, any_encoding(command, rng)) == results
         succeeded |= {command[3]} if results[-1][0] == codes.OK else set()
-        assert log.ask(refusal_body(msgpack.packb(command)))[0] == codes.OK
+        assert log.ask(refused_rate_body(msgpack.packb(command)))[0] == codes.OK
         for *_, token, _, _, lease in log.machine.store.range(b"/7/takers/", b"/7/takers0").records:
             assert log.ask(place_body(b"/7", 0, lease, token, 0))[0] == codes.OK
     assert succeeded == set(codes.RECIPES)

@@ -82,8 +82,9 @@ class WrongDateSimulation(RecipeSimulation):
     _wrong: SimulatedNode | None = None
 
     def _step_dates(self, seconds: float) -> None:
-        node = self._wrong = self._wrong or self.cluster.leader()
-        if node is None:
+        if self._wrong is None:  # it begins with an error that nodes tolerate, since no other run checks that
+            self._wrong, seconds = self.cluster.leader(), 4.0
+        if (node := self._wrong) is None:
             return
         self.trace.say(node.name, "date is wrong", f"seconds={seconds:g}")
         self.trace.counts["recipe leader with a wrong date"] += node.leads and seconds != 0

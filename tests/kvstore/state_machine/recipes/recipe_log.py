@@ -49,10 +49,6 @@ def body_of(command: Command, header=(0, 0, 0)) -> bytes:
     return msgpack.packb((*header, *command))
 
 
-def refusal_body(write: bytes) -> bytes:
-    return codes.INTERNAL_BYTE + msgpack.packb((codes.REFUSED_RATE, write))
-
-
 class RecipeLog(LeaseLog, UserLog):
     """Its reads have the time that was told last."""
 

@@ -8,7 +8,7 @@ from kvstore import protocol
 from kvstore import protocol_codes as codes
 from kvstore.archive import stops
 from kvstore.protocol.history import change_body, version_body, with_message
-from kvstore.protocol.recipes import FOREIGN_TEXT
+from kvstore.protocol.recipes import FOREIGN_TEXT, refused_rate_body
 from kvstore.protocol.turns import place_body
 from kvstore.protocol.users import user_tag_of
 from kvstore.protocol_codes import KEY_RANGE, OK, PERMISSION_DENIED, READS, TREE, WRITES
@@ -23,7 +23,6 @@ from tests.kvstore.state_machine.recipes.recipe_log import (
     finish,
     put_ttl,
     rate,
-    refusal_body,
     take,
 )
 from tests.kvstore.state_machine.transaction_log import compare
@@ -268,14 +267,14 @@ def test_a_rate_limit_leaves_another_value_alone(value):
     log.put(b"/r", value)
     code, text = log.refused(rate())
     assert code == codes.BAD_REQUEST and FOREIGN_TEXT in text
-    assert log.ask(refusal_body(body_of(rate())))[2:] == []
+    assert log.ask(refused_rate_body(body_of(rate())))[2:] == []
 
 
 def test_after_a_step_back_of_the_date_a_limit_stands_for_one_period():
     log = RecipeLog()
     log.do(rate())
     log.pass_time(-3_600_000)
-    assert log.ask(refusal_body(body_of(rate())))[2:] == []  # only the write can move the times
+    assert log.ask(refused_rate_body(body_of(rate())))[2:] == []  # only the write can move the times
     assert log.do(rate()) == [0, 1000]
     log.pass_time(1000)
     assert log.do(rate()) == [log.now_ms, 0]
@@ -286,7 +285,7 @@ def test_a_read_refuses_only_what_the_write_would_refuse_without_a_change():
     session, stranger = log.open_session(), log.add("stranger")
     log.do(rate(), (session, 1, 1))
     log.pass_time(1)
-    assert log.ask(refusal_body(body_of(rate(), (session, 2, 1)))) == log.send(rate()) == [OK, 2, 0, 999]
+    assert log.ask(refused_rate_body(body_of(rate(), (session, 2, 1)))) == log.send(rate()) == [OK, 2, 0, 999]
     left_to_the_log = {
         "a turn within the wait": body_of(rate(wait_ms=999)),
         "a higher limit": body_of(rate(limit=2)),
@@ -297,5 +296,7 @@ def test_a_read_refuses_only_what_the_write_would_refuse_without_a_change():
         "another command": protocol.delete_body(0, 0, 0, b"/r"),
         "no command": b"\xc1",
     }
-    assert [name for name, body in left_to_the_log.items() if log.ask(refusal_body(body)) != [OK, 2]] == []
-    assert log.ask(user_tag_of(stranger) + refusal_body(body_of(rate()))) == [OK, 2]
+    assert [
+        name for name, body in left_to_the_log.items() if log.ask(refused_rate_body(body)) != [OK, 2]
+    ] == []
+    assert log.ask(user_tag_of(stranger) + refused_rate_body(body_of(rate()))) == [OK, 2]

@@ -62,7 +62,7 @@ def test_a_lease_stays_while_another_key_has_it():
     log.do(put_ttl())
     [lease] = log.ids()
     assert log.one(written(then=[delete(b"/t"), put(b"/moved", lease=lease)]))[0] == codes.OK
-    assert log.time_to_live(lease)[2:] == [1, [b"/moved"]]
+    assert log.time_to_live(lease) == [10, 10, 1, [b"/moved"]]
 
 
 def test_a_put_leaves_alone_a_lease_whose_id_a_program_has_chosen():
