@@ -7,8 +7,15 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).parent
-NODES = sorted(path.stem for path in HERE.glob("node-*.json"))
-RESTORED = sorted(path.stem for path in HERE.glob("restored-*.json"))
+
+
+def numbered(kind: str) -> list[str]:
+    """Returns the names of the files of a kind, the oldest first."""
+    return sorted((path.stem for path in HERE.glob(f"{kind}-*.json")), key=lambda name: (len(name), name))
+
+
+NODES = numbered("node")
+RESTORED = numbered("restored")
 
 
 def described(name: str) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvstore import protocol, protocol_codes
-from kvstore.protocol import archives, history, leases, limits
+from kvstore.protocol import archives, history, leases, limits, recipes
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import user_body, user_tag_of
 from tests.harness.bodies import (
@@ -26,6 +26,7 @@ from tests.harness.bodies import (
 )
 from tests.harness.old_commands import begin_body, version_bodies
 from tests.kvstore.state_machine.machine_log import TO_VERSION_3, Log
+from tests.kvstore.state_machine.recipes.recipe_log import add, body_of, enqueue, finish, put_ttl, rate, take
 
 DATE_MS = 1_800_000_000_000
 # The reads whose answers the descriptions have. Stamps are in no result of a write, and in no fingerprint.
@@ -64,7 +65,7 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
     for body in version_5(session + 1):
         apply(body)
     half()
-    for body in (*_leases(log), *_transactions(session), *_later_history(), *_endings(session)):
+    for body in (*_leases(log), *_transactions(session), *_later_history(), *version_6(), *_endings(session)):
         apply(body)
 
 
@@ -121,6 +122,38 @@ def version_5(session: int) -> list[bytes]:
     """A write, its retry, and another write under the same sequence."""
     writes = [protocol.delete_body(session, 9, 0, key) for key in (b"none", b"none", b"a")]
     return [*version_bodies(5, DATE_MS + 3000), *writes]
+
+
+def version_6() -> list[bytes]:
+    """A command that comes too early, the raise, and each way of each recipe."""
+    absent = encode_list([(protocol_codes.COMPARE_VERSION, protocol_codes.EQUAL, b"/t", b"", 0)])
+    now_ms, large = DATE_MS + 10_000, bytes(300)
+    turns = [rate(b"/r", 2, 1000, 500)] * 3 + [rate(b"/r", 2, 1000, 1000), rate(b"/runs", 5000, 60_000)] * 2
+    counters = [add(by=-5), add(by=7), add(b"c"), put_ttl(), put_ttl(ttl=99)]
+    jobs = [enqueue(b"a", large, b"c", b"d", once=b"mark", once_ms=5000)] * 2 + [enqueue(b"e", delay_ms=50)]
+    ends = [
+        (recipes.BACK, 0),
+        (recipes.UNSEEN, 0),
+        (recipes.LATER, 20),
+        (recipes.UNSEEN, 30),
+        (recipes.DEAD, 2),
+    ]
+    work = [each for how, amount in ends for each in (take(90), finish(90, 0, how, amount, "why"))]
+    later = [take(90), take(90), take(90), finish(90, 1), take(91, b"/q/dead"), take(92, b"/none", 1)]
+    return [
+        body_of(add()),
+        *version_bodies(6, now_ms),
+        *(leases.grant_body(0, 0, 0, 60, lease) for lease in (90, 91, 92)),
+        *map(body_of, (*turns, rate(b"/r", 2, 1000, 0, now_ms + 1000, 0), *counters, *jobs, *work)),
+        protocol.write_body(protocol_codes.PUT_TTL, 0, 0, 0, b"/t", b"", 5, 0, absent),
+        history.with_message(body_of(put_ttl(b"/t2")), "why"),
+        protocol.delete_body(0, 0, 0, b"/t2"),
+        protocol.put_body(0, 0, 0, b"/runs", b"", flags=protocol_codes.IGNORE_LEASE),
+        history.time_body(now_ms + 100),
+        *map(body_of, (*later, finish(90, ends_lease=1))),
+        history.time_body(now_ms - 4000),
+        body_of(rate(b"/r", 2, 1000, 0)),
+    ]
 
 
 def _later_history() -> list[bytes]:

@@ -269,7 +269,7 @@ def make_state(target: Path) -> dict[str, object]:
     ]
     log.machine.apply(log.machine.applied_index + 1, leased)
     log.apply(*commands.new_rules(), *commands.kept_paths(), *commands.version_4())
-    log.apply(*commands.version_5(second))
+    log.apply(*commands.version_5(second), *commands.version_6())
     log.machine.await_raise()
     log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
@@ -281,7 +281,9 @@ def make_state(target: Path) -> dict[str, object]:
         # key, value, and the numbers behind them as a read gives them
         "records": [[key.hex(), value.hex(), *numbers] for key, value, *numbers in records],
         # id, remaining and granted seconds, keys
-        "leases": [[lease, *log.ask(leases.time_to_live_body(lease))[2:5]] for lease in (77, 78, 79, 81)],
+        "leases": [
+            [lease, *log.ask(leases.time_to_live_body(lease))[2:5]] for lease in log.machine.leases.ids()
+        ],
         "time_ms": log.machine.leases.time_ms,
         # As a read of all users answers, in hexadecimal digits.
         "users": log.machine.query([users_body()])[0].hex(),
@@ -325,7 +327,7 @@ def make_durable_end(target: Path) -> dict[str, object]:
 
 # The commands in a log have no version of their own. These get another number when there is a new command, or
 # a new form of one; and when a file in them has a new version.
-NODE_FILES, BACKUP_FILE = "node-7", "backup-7.bin"
+NODE_FILES, BACKUP_FILE = "node-8", "backup-8.bin"
 
 
 def _key_file() -> str:

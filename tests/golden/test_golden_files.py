@@ -33,16 +33,16 @@ from raft.disk.fence_mark_file import FileFence
 from raft.disk.file_system import FailStop, OsFiles
 from raft.state_machine import restore_all
 from raft.storage import snapshot_content
-from tests.golden.catalog import HERE, NODES, RESTORED, described
+from tests.golden.catalog import HERE, NODES, RESTORED, described, numbered
 from tests.kvstore.state_machine.machine_log import Log
 
-LOGS = sorted(path.stem for path in HERE.glob("log-*.json"))
-INSTALLED = sorted(path.stem for path in HERE.glob("installed-*.json"))
-STATES = sorted(path.stem for path in HERE.glob("state-*.json"))
-IDENTITIES = sorted(path.stem for path in HERE.glob("identity-*.json"))
-BACKUPS = sorted(path.stem for path in HERE.glob("backup-*.json"))
-FENCES = sorted(path.stem for path in HERE.glob("fenced-*.json"))
-DURABLE_ENDS = sorted(path.stem for path in HERE.glob("durable-end-*.json"))
+LOGS = numbered("log")
+INSTALLED = numbered("installed")
+STATES = numbered("state")
+IDENTITIES = numbered("identity")
+BACKUPS = numbered("backup")
+FENCES = numbered("fenced")
+DURABLE_ENDS = numbered("durable-end")
 
 
 def a_copy(name: str, tmp_path: Path) -> Path:

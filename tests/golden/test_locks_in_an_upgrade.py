@@ -109,8 +109,9 @@ def test_no_client_of_either_release_loses_its_lock_or_its_place(tmp_path):
             await_contenders(16)
             places = client.prefix("/locks/").items
             cluster.replace("n2", ROOT)
+            cluster.replace("n1", released)
             cluster.replace("n3", ROOT)
-            cluster.replace(cluster.wait_for_leader(), released)
+            cluster.replace("n1", ROOT)
             assert client.prefix("/locks/").items == places
             client.put("/leave", "")
             assert [each.wait(WAIT_SECONDS) for each in running] == [0] * 4

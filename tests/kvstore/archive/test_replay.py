@@ -12,6 +12,7 @@ from kvstore.archive.replay import Rebuilt, Replay
 from kvstore.archive.restore import moment_of, snapshot_of, store_at
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.protocol_codes import (
+    ADD,
     ADD_KEY,
     ADD_USER,
     CLUSTER_VERSION,
@@ -26,6 +27,7 @@ from raft.core.entries import EntryBatch
 from raft.state_machine import restore_all
 from tests.harness.bodies import raise_revision_body
 from tests.harness.draws import draws
+from tests.harness.old_commands import version_bodies
 from tests.kvstore.archive.world import HOUR, World, records
 
 
@@ -144,6 +146,23 @@ def test_log_files_that_are_merged_after_the_listing_are_found():
     world.keep(), world.keep(), world.keep()
     assert len(world.catalog.log_files + world.catalog.spare) == 1
     assert store_at(replay, None).machine.digest() == world.machine.digest() and not replay.damages
+
+
+@pytest.mark.parametrize("is_raised", [True, False])
+def test_a_command_that_the_cluster_has_carried_out_is_not_refused_in_a_replay(is_raised):
+    """One before the raise was refused by the cluster, too. Without a raise, the base is wrong."""
+    world, add = World(), protocol.write_body(ADD, 0, 0, 0, b"/n", b"1")
+    world.save()
+    world.write(add, *(version_bodies(6, world.now_ms) if is_raised else ()), add)
+    world.save()
+    for log_file in world.catalog.log_files:
+        content = decode_log_file(log_file, world.storage.files[log_file.name])
+        world.storage.files[log_file.name] = encode_log_file(log_file, content._replace(rules=6))
+    if is_raised:
+        assert [item.value for item in records(store_at(Replay(world.storage), None).machine)] == [b"1"]
+    else:
+        with pytest.raises(WrongArchive, match="needs cluster version 6"):
+            Replay(world.storage).newest()
 
 
 def test_commands_of_a_later_version_are_not_passed_over():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from assentd import Client, Operation, Queue, SpaceExceeded
+from assentd import Client, Operation, Queue, QueueEmpty, SpaceExceeded
 from kvstore.gateway.alarms.claims import ALLOWANCE_BYTES, ITEM_BYTES
 from kvstore.gateway.alarms.space_alarm import SpaceAlarm, SpaceNotice, runs
 from kvstore.protocol.leases import grant_body
@@ -63,12 +63,17 @@ def test_workers_drain_a_queue_while_producers_are_refused(tmp_path):
         with pytest.raises(SpaceExceeded):
             for _ in range(100_000):
                 client.put("/probe", "")
-        for attempt in (1, 2):
+        for _ in range(3):
+            queue.take(wait_seconds=30).give_back(is_attempt=False)
+        for attempt in (1, 2, 2):  # a last attempt does not count if it began in a full store
             job = queue.take(wait_seconds=30)
             assert job.attempt == attempt
             job.fail("no luck")
+        queue.take(wait_seconds=30).give_back()  # as a worker that the job has killed
+        with pytest.raises(QueueEmpty):
+            queue.take(wait_seconds=0)
         with client.lock("/lock"), queue.dead.take(wait_seconds=30) as job:
-            assert job.last_error == "no luck"
+            assert job.failed_attempts == 2
         assert queue.length() == queue.dead.length() == 0
         with pytest.raises(SpaceExceeded):
             queue.put("more")
