@@ -9,7 +9,7 @@ from kvstore.protocol.fields import LEASE, VALUE
 from kvstore.protocol_codes import IGNORE_LEASE
 from kvstore.state_machine.apply_budget import ApplyBudget
 from kvstore.state_machine.lease_commands import LeaseCommands
-from kvstore.state_machine.recipes.turn_times import TurnTimes
+from kvstore.state_machine.recipes.turn_times import TurnTimes, with_turn_of_now
 from kvstore.state_machine.recipes.values import foreign_value
 from kvstore.state_machine.recipes.writer import Writer
 from kvstore.state_machine.state import State
@@ -31,33 +31,46 @@ class RateLimits(Writer):
         lease = 0 if record is None else record[LEASE]
         is_users = lease != 0 and not self._leases.is_idle(lease)  # a program's lease stays
         kept_ms = 0 if is_users else 1000 * self._state.leases.ttl_seconds(lease)
+        old, wait_ms = b"" if record is None else record[VALUE], wait_ms if takes else -1
         try:
-            times = TurnTimes(b"" if record is None else record[VALUE])
-            has_changed = bool(unused_ms) and times.remove(unused_ms, now, limit, period)
-            has_changed |= times.pull_back(now, period)
-            turn = times.earliest(now, limit, period)
-            if has_turn := bool(takes) and turn - now <= wait_ms:
-                times.add(turn, limit, period)
-                times.trim(now, period, max(period, kept_ms))
+            value, turn = _booked(old, now, limit, period, max(period, kept_ms), wait_ms, unused_ms)
         except ValueError:
             assert record is not None, "an empty value has no wrong word"
             raise foreign_value(record) from None
-        if has_turn or has_changed:
+        if value is not None:
             self.exhausted.discard(key)
             if is_users:
-                self._put(key, times.value(), flags=IGNORE_LEASE)
+                self._put(key, value, flags=IGNORE_LEASE)
             else:
-                self._put(key, times.value(), self._leases.idle_lease(max(kept_ms, turn - now + period), now))
+                self._put(key, value, self._leases.idle_lease(max(kept_ms, turn - now + period), now))
         elif len(self.exhausted) < _MAX_EXHAUSTED:
             self.exhausted.add(key)
-        return turn if has_turn else 0, turn - now
+        return turn if turn - now <= wait_ms else 0, turn - now
 
     def refusal_ms(self, now: int, key: bytes, limit: int, period: int, wait_ms: int, unused_ms: int) -> int:
         """Returns the milliseconds until the next turn if book() would refuse and change nothing, or 0."""
-        if (record := self._state.store.get(key)) is not None and not unused_ms:
+        if (record := self._state.store.get(key)) is not None:
             with suppress(ValueError):
-                times = TurnTimes(record[VALUE])
-                if not times.pull_back(now, period):
-                    after_ms = times.earliest(now, limit, period) - now
-                    return after_ms if after_ms > wait_ms else 0
+                value, turn = _booked(record[VALUE], now, limit, period, period, wait_ms, unused_ms)
+                return turn - now if value is None else 0
         return 0
+
+
+def _booked(
+    value: bytes, now: int, limit: int, period: int, longest_period: int, wait_ms: int, unused_ms: int
+) -> tuple[bytes | None, int]:
+    """Returns the new value, or None if it stays, and the earliest turn. Raises ValueError."""
+    if (
+        wait_ms >= 0
+        and not unused_ms
+        and (new := with_turn_of_now(value, now, limit, period, longest_period))
+    ):
+        return new, now
+    times = TurnTimes(value)
+    has_changed = bool(unused_ms) and times.remove(unused_ms, now, limit, period)
+    has_changed |= times.pull_back(now, period)
+    turn = times.earliest(now, limit, period)
+    if has_turn := turn - now <= wait_ms:
+        times.add(turn, limit, period)
+        times.trim(now, period, longest_period)
+    return times.value() if has_turn or has_changed else None, turn

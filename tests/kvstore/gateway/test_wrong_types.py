@@ -63,7 +63,7 @@ def test_a_library_without_bin_is_told_so(cluster):
 
 
 def test_the_name_of_each_argument_tells_its_type():
-    samples = {"int": [0, 1, 3, 4], "bin": [b"/a"], "str": ["a"]}
+    samples = {"int": [0, 1, 3, 4], "bin": [b"/a", b"1"], "str": ["a"]}
     for row in OPERATIONS.values():
         for name, kind in (row.arguments or {}).items():
             assert None in map(kind, samples[wrong_types._WANTED.get(name, "int")]), (row.name, name)
