@@ -132,3 +132,11 @@ def error_result(code: int, message: str, *data: int) -> bytes:
     """The packed result of a request that failed."""
     packed: bytes = msgpack.packb((code, message, *data))
     return packed
+
+
+class Refused(Exception):
+    """The command is refused, and changes nothing. `result` says why."""
+
+    def __init__(self, result: bytes) -> None:
+        super().__init__(result)
+        self.result = result

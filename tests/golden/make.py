@@ -274,16 +274,14 @@ def make_state(target: Path) -> dict[str, object]:
     log.apply(leases.raise_restored_body(RAISED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
     target.write_bytes(b"".join(log.machine.snapshot()))
-    _, _, _, _, records = log.ask(protocol.range_body(b"\0", b"\0"))
+    records, lease_ids = log.ask(protocol.range_body(b"\0", b"\0"))[4], log.machine.leases.ids()
     return {
         "applied_index": log.machine.applied_index,
         "revision": log.machine.revision,
         # key, value, and the numbers behind them as a read gives them
         "records": [[key.hex(), value.hex(), *numbers] for key, value, *numbers in records],
         # id, remaining and granted seconds, keys
-        "leases": [
-            [lease, *log.ask(leases.time_to_live_body(lease))[2:5]] for lease in log.machine.leases.ids()
-        ],
+        "leases": [[each, *log.ask(leases.time_to_live_body(each))[2:5]] for each in lease_ids],
         "time_ms": log.machine.leases.time_ms,
         # As a read of all users answers, in hexadecimal digits.
         "users": log.machine.query([users_body()])[0].hex(),

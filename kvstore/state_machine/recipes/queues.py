@@ -5,19 +5,19 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.protocol import KeyValue, recipes
 from kvstore.protocol.fields import CREATE_REVISION, KEY, VALUE, VERSION
 from kvstore.protocol.recipes import CLAIM, TIME_DIGITS, QueueNames, time_digits
+from kvstore.protocol.unpacking import Refused
 from kvstore.protocol_codes import IGNORE_VALUE
-from kvstore.state_machine.apply_budget import ApplyBudget
-from kvstore.state_machine.lease_commands import NOT_FOUND, LeaseCommands
 from kvstore.state_machine.recipes.jobs import FreeJobs, claims_of, delayed_jobs
 from kvstore.state_machine.recipes.values import foreign_value, number_of
 from kvstore.state_machine.recipes.writer import Writer, delete, put
-from kvstore.state_machine.state import State
-from kvstore.state_machine.transactions import Refused
+
+if TYPE_CHECKING:
+    from kvstore.state_machine.committer import Committer
 
 MOVED_JOBS: Final = 1000  # by one TAKE
 MOVED_BYTES: Final = 1_500_000  # of their keys and values, as in a client's transaction. One job always moves
@@ -31,8 +31,8 @@ Operations = list[list[Any]]
 class Queues(Writer):
     """A job's attempt is its version, less one, plus the number in its note `jobs-tried/ID`."""
 
-    def __init__(self, state: State, leases: LeaseCommands, budget: ApplyBudget) -> None:
-        super().__init__(state, leases, budget)
+    def __init__(self, committer: Committer) -> None:
+        super().__init__(committer)
         self.free_jobs = FreeJobs()
 
     def enqueue(
@@ -62,8 +62,7 @@ class Queues(Writer):
     def take(self, name: bytes, lease: int, joins: int) -> tuple[Any, ...]:
         """A lease has one job of a queue at most, so a repeated request finds the same one."""
         store, names = self._state.store, QueueNames(name)
-        if not self._state.leases.is_alive(lease):
-            raise Refused(NOT_FOUND)
+        self._leases.require(lease)
         for claim in claims_of(store, names, lease):
             if store.get(job := claim.removesuffix(CLAIM)):
                 return recipes.HAD, *self._claimed(names, job)

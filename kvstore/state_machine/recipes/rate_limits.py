@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvstore.protocol.fields import LEASE, VALUE
 from kvstore.protocol_codes import IGNORE_LEASE
-from kvstore.state_machine.apply_budget import ApplyBudget
-from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.recipes.turn_times import TurnTimes, with_turn_of_now
 from kvstore.state_machine.recipes.values import foreign_value
 from kvstore.state_machine.recipes.writer import Writer
-from kvstore.state_machine.state import State
+
+if TYPE_CHECKING:
+    from kvstore.state_machine.committer import Committer
 
 _MAX_EXHAUSTED: Final = 16_384
 
 
 class RateLimits(Writer):
-    def __init__(self, state: State, leases: LeaseCommands, budget: ApplyBudget) -> None:
-        super().__init__(state, leases, budget)
+    def __init__(self, committer: Committer) -> None:
+        super().__init__(committer)
         # The keys whose last RATE was refused: a hint for the gateway, which also empties it. Not replicated.
         self.exhausted: set[bytes] = set()
 
