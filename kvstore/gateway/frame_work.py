@@ -17,7 +17,7 @@ def extra_work(payload: bytes) -> int:
     """Returns how many more bytes a frame counts as in a turn. A turn full of txns would last for seconds."""
     if payload[:1] == VERSION_BYTE and payload[2:3] == _WAIT_BYTE:  # each body costs as much as a frame
         return _WEIGHT * len(payload)
-    if not (is_json(payload) and b'"txn"' in payload):
+    if not (is_json(payload) and (b'"txn"' in payload or b'"when"' in payload)):
         return 0
     size = min(len(payload), MAX_TXN_SKELETON)
     if len(payload) <= _MAX_WEIGHED_BYTES:

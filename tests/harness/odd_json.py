@@ -9,9 +9,20 @@ from typing import Any
 from kvstore.gateway.json.operations import OPERATIONS
 
 FOREIGN_SESSION = "0123456789abcdef-1-7"
-WITH_MESSAGE = "put", "delete", "delete_prefix", "txn"
-IN_SESSION = *WITH_MESSAGE, "grant_lease", "revoke_lease"
+WITH_MESSAGE = "put", "delete", "delete_prefix", "txn", "add", "enqueue", "done", "fail"
+IN_SESSION = *WITH_MESSAGE, "grant_lease", "revoke_lease", "rate"
 NUMBERS_OF_A_KEY = "version", "create_revision", "mod_revision", "lease"
+NEEDS = {
+    "if_key": ["if_mod_revision"],
+    "start_after": ["revision"],
+    "sequence": ["session", "oldest_open"],
+    "error": ["attempts"],
+}
+EXCLUDES = {
+    "ttl": ["lease", "if_mod_revision", "if_key"],
+    "size": ["value"],
+    "attempts": ["delay_ms", "is_attempt"],
+}
 STRAY_FIELDS = "id", "op", "key", "\ud800", "session", "sequence", "oldest_open", "message", "wait", "then"
 ODDITIES = [
     "null", "true", "-1", "0", "-0.0", "1.5", "1e300", "1e999", "NaN", "9007199254740992", "[]", "{}",
@@ -19,6 +30,17 @@ ODDITIES = [
     '{"base64":"é"}', '{"base64":"/w=="}', '{"base64":{}}', '"' + "k" * 5000 + '"', '""', '"txn"', "[{}]",
     "[[]]", "[null]", '[{"op":"txn","then":[]}]', json.dumps([{"op": "delete", "key": "7"}] * 129),
 ]  # fmt: skip
+
+
+def going_together(op: str, names: list[str]) -> list[str]:
+    """Adds the fields that others need, and drops those that others exclude."""
+    names = names + [needed for name in names for needed in NEEDS.get(name, ())]
+    if op == "fail" and "token" not in names:
+        names.append("token" if "attempts" in names else "is_attempt")
+    if op == "put" and "when" in names:
+        names.append("ttl")
+    excluded = {other for name in names for other in EXCLUDES.get(name, ())}
+    return [name for name in names if name not in excluded]
 
 
 def right_request(rng: Random, session: str) -> dict[str, Any]:
@@ -29,8 +51,7 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         required = ["key", "after_revision"]
     optional = [*optional, "cluster", *["message"] * (op in WITH_MESSAGE), *["sequence"] * (op in IN_SESSION)]
     names = required + [name for name in optional if rng.random() < 0.5]
-    names += ["if_mod_revision"] * ("if_key" in names) + ["revision"] * ("start_after" in names)
-    names += ["session", "oldest_open"] * ("sequence" in names)
+    names = going_together(op, names)
     number = {rng.choice(NUMBERS_OF_A_KEY): 0, "compare": rng.choice(["=", "!=", "<", ">"])}
     steps = [
         {"op": "put", "key": "71", "value": "7", "lease": 0},
@@ -43,6 +64,9 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         "sequence": rng.randrange(7, 4000),
         "path": "/7",
         "wait": 1,
+        "ttl": 777_777 if op == "put" else "7",  # no key expires during a test
+        "is_attempt": "token" in names and rng.random() < 0.5,
+        "by": rng.choice([7, -7, "-7"]),
         "token": rng.randrange(1, 30),
         "when": rng.sample([{"key": "7", "value": "7"}, {"key": "7", **number}], rng.randrange(3)),
         "then": rng.sample(steps, rng.randrange(4)),

@@ -11,7 +11,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.gateway.json import parsing
-from kvstore.gateway.json.operations import MAX_WAIT_SECONDS, JsonRequest, refusal_of, translate
+from kvstore.gateway.json.operations import JsonRequest, refusal_of, translate
 from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
 from tests.harness.odd_json import (
@@ -27,6 +27,7 @@ from tests.kvstore.gateway.json.plain import Plain
 FIRST = int(os.environ.get("ASSENT_FUZZ_SEED", "0"))
 SEEDS = draws(range(FIRST, FIRST + 4 + int(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))))
 NEVER_RIGHT = [None, True, -1, 1.5, [1], {"a": 1}, {"base64": "_"}]
+RIGHT_AFTER_ALL = [("by", -1), ("is_attempt", True)]
 WRONG = {
     "op": ["", "watch"],
     "key": [7, "\ud800"],  # an empty one has an error of its own
@@ -39,6 +40,14 @@ WRONG = {
     "wait": [61, "x"],
     "name": ["", "//", 7, "\ud800", "k" * 4096],
     "token": [0, "x"],
+    "size": [0, 10_001],
+    "by": ["--1", "-", -(2**53), str(-(2**63)), 0.5],
+    "period_ms": [0, 10**12 + 1],
+    **dict.fromkeys(("wait_ms", "delay_ms", "once_ms", "attempts"), (10**12 + 1,)),
+    "priority": [1000],
+    "once": ["", 7, "o" * 257],
+    "error": [7, "\ud800"],
+    "is_attempt": [0, "false"],
     "path": ["", "a"],
     "compare": ["==", ">=", "", 0],
     "when": [{}, "", [[]]],
@@ -60,7 +69,7 @@ class Node:
     def ask(self, frame):
         before = self._state()
         self.plain.connection.send(frame)
-        [answer] = self.plain.answers(MAX_WAIT_SECONDS + 1)
+        [answer] = self.plain.answers(parsing.MAX_WAIT_SECONDS + 1)
         assert answer.get("error") != "bad_request" or self._state() == before, frame
         return answer
 
@@ -73,8 +82,9 @@ def spoil(rng, request):
     """Makes one mistake in a request, or in a condition or step of it. Returns the name of the field."""
     part = rng.choice([request, *request.get("when", ()), *request.get("then", ())])
     op, name, draw = part.get("op") if part is request else None, rng.choice(list(part)), rng.random()
+    never_right = [each for each in NEVER_RIGHT if (name, each) not in RIGHT_AFTER_ALL]
     if draw < 0.15:
-        strays = ["else", *["cluster"] * (op is None), *["wait"] * (op not in ("changes", "lock"))]
+        strays = ["else", *["cluster"] * (op is None), *["wait"] * (op not in ("changes", "lock", "take"))]
         strays += ["message"] * (op not in WITH_MESSAGE) + ["sequence", "oldest_open"] * (
             op not in IN_SESSION
         )
@@ -93,10 +103,10 @@ def spoil(rng, request):
         del part[name]
     elif draw < 0.6 and part.get("op") == "delete_prefix":
         part[name := "prefix"] = ""
-    elif draw < 0.4 and op == "lock":
+    elif draw < 0.4 and op in ("lock", "take"):
         part[name := "lease"] = 0
     else:
-        part[name] = rng.choice(rng.choice([NEVER_RIGHT, WRONG.get(name, NEVER_RIGHT)]))
+        part[name] = rng.choice(rng.choice([never_right, WRONG.get(name, never_right)]))
     return name
 
 
@@ -138,6 +148,16 @@ def test_any_frame_gets_one_answer_and_only_json_is_carried_out(seed):
         ('"op":"changes","after_revision":1,"key":"7","prefix":"7"', "prefix"),
         ('"op":"changes","after_revision":1,"key":""', "key"),
         ('"op":"children","path":"/","start_after":"a"', "revision"),
+        ('"op":"put","key":"7","value":"","ttl":0', "ttl"),
+        ('"op":"put","key":"7","value":"","ttl":5,"lease":1', "lease"),
+        ('"op":"put","key":"7","value":"","ttl":5,"if_mod_revision":0', "if_mod_revision"),
+        ('"op":"put","key":"7","value":"","when":[]', "ttl"),
+        ('"op":"rate","key":"7","limit":1000000001,"period_ms":1', "limit must be from 1 to 1000000000"),
+        ('"op":"lock","name":"7","lease":1,"size":2,"value":"me"', "value"),
+        ('"op":"fail","name":"7","lease":1', "token"),
+        ('"op":"fail","name":"7","lease":1,"token":1,"error":"e"', "attempts"),
+        ('"op":"fail","name":"7","lease":1,"token":1,"attempts":1,"delay_ms":1', "delay_ms"),
+        ('"op":"fail","name":"7","lease":1,"token":1,"attempts":1,"is_attempt":false', "is_attempt"),
         ('"op":"children","path":"/","start_after":"/a","revision":1', "start_after"),
     ],
 )

@@ -26,3 +26,8 @@ def test_the_length_of_a_value_is_no_work(text):
 )
 def test_what_is_slow_to_read_takes_a_whole_turn(frame):
     assert extra_work(frame) >= LIMITS.drain_bytes
+
+
+def test_the_conditions_of_a_put_weigh_as_those_of_a_txn():
+    put = {"op": "put", "key": "/a", "value": "", "ttl": 5, "when": [[]] * 10_000}
+    assert extra_work(json.dumps(put).encode()) >= LIMITS.drain_bytes
