@@ -64,7 +64,8 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         "sequence": rng.randrange(7, 4000),
         "path": "/7",
         "wait": 1,
-        "ttl": 777_777 if op == "put" else "7",  # no key expires during a test
+        **dict.fromkeys(("period_ms", "once_ms"), 777_777_777),
+        "ttl": 777_777 if op == "put" else "7",
         "is_attempt": "token" in names and rng.random() < 0.5,
         "by": rng.choice([7, -7, "-7"]),
         "token": rng.randrange(1, 30),

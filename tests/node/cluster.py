@@ -21,10 +21,11 @@ from tests.release.packages import run
 class Cluster(ClusterForTests):
     """With keys, it has one node. A hidden node advertises a port at which nothing listens."""
 
-    def __init__(self, directory, size=1, *, keys=False, hidden=False):
+    def __init__(self, directory, size=1, *, keys=False, hidden=False, quota_mib=0):
         super().__init__(directory, size)
         self.keys = str(directory / "root.key") if keys else ""
         self._is_hidden = hidden
+        self._quota_mib = quota_mib
 
     def assent(self, *words):
         options = "--endpoints", ",".join(self.endpoints), "--keys", self.keys, "--timeout", "60"
@@ -47,6 +48,8 @@ class Cluster(ClusterForTests):
         for settings in self._settings.values():
             if self._is_hidden:
                 settings["advertise_client"] = f"tcp://127.0.0.1:{free_ports(1)[0]}"
+            if self._quota_mib:
+                settings["quota_mib"] = str(self._quota_mib)
             if self.keys:
                 settings["keys"] = str(self.directory / "cluster.key")
 

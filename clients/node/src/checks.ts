@@ -2,14 +2,15 @@
 
 import type { CallOptions } from "./types.js";
 
-const LONGEST_TIMER_MS = 2 ** 31 - 1;
+export const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 export function demand(holds: unknown, message: string): asserts holds {
   if (!holds) throw new TypeError(message);
 }
 
-export function whole(name: string, given: unknown, least = 0): number {
-  demand(Number.isSafeInteger(given) && Number(given) >= least, `${name} must be a whole number from ${least} on`);
+export function whole(name: string, given: unknown, least = 0, most = Infinity): number {
+  const holds = Number.isSafeInteger(given) && Number(given) >= least && Number(given) <= most;
+  demand(holds, `${name} must be a whole number from ${least} ${most < Infinity ? `to ${most}` : "on"}`);
   return given as number;
 }
 

@@ -37,14 +37,26 @@ export async function nextChanges(
   options: CallOptions,
 ): Promise<Answer> {
   while (true) {
-    const request = { op: "changes", ...range, cluster, after_revision: revision };
-    let page = await transport.waitLane().ask({ ...request, wait: WAIT_SECONDS }, options);
-    // The node or the user has too many waits. Asking for a place again and again could hide changes forever.
-    const mustPoll = !page.ok;
-    if (mustPoll) page = await transport.polls.ask(request, options);
+    const page = await changesAfter(transport, range, { cluster, revision }, WAIT_SECONDS, options);
     if (page.events.length) return page;
-    if (mustPoll && !page.more)
-      await transport.pause(Math.min(POLL_MS, Math.max(1, options.timeoutMs ?? POLL_MS)), options.signal);
     revision = page.revision;
   }
+}
+
+/** Returns the next page, which may be empty. It waits up to `wait` seconds for events. */
+export async function changesAfter(
+  transport: Transport,
+  range: Range,
+  { cluster, revision }: Position,
+  wait: number,
+  options: CallOptions,
+): Promise<Answer> {
+  const request = { op: "changes", ...range, cluster, after_revision: revision };
+  const awaited = await transport.waitLane().ask({ ...request, wait }, options);
+  if (awaited.ok) return awaited;
+  // The node or the user has too many waits. Asking for a place again and again could hide changes forever.
+  const page = await transport.polls.ask(request, options);
+  if (!page.events.length && !page.more)
+    await transport.pause(Math.min(POLL_MS, Math.max(1, options.timeoutMs ?? POLL_MS)), options.signal);
+  return page;
 }
