@@ -1,5 +1,5 @@
-// The load of node_client.py: `rates ENDPOINTS ROUNDS ETCD`, `memory ENDPOINTS CALLS` or
-// `locks ENDPOINTS ROUNDS PIDS`. Prints a table.
+// The load of node_client.py: `rates ENDPOINTS ROUNDS ETCD`, `memory ENDPOINTS CALLS`,
+// `locks ENDPOINTS ROUNDS PIDS` or `recipes ENDPOINTS ROUNDS PIDS`. Prints a table.
 
 import { readdirSync, readFileSync } from "node:fs";
 import { connect } from "assentd";
@@ -93,5 +93,28 @@ async function locks(rounds) {
   }
 }
 
-await { rates, memory, locks }[what](Number(count));
+/** All callers share one name. A job is put, taken and done. */
+async function recipes(rounds) {
+  const calls = {
+    counter: () => client.add("/bench/counter"),
+    "rate limit": () => client.rateLimit("/bench/limit", 1e6, 1000),
+    "put with a TTL": () => client.put("/bench/expiring", value, { ttlSeconds: 60 }),
+    queue: () => client.enqueue("/bench/queue", value).then(() => client.take("/bench/queue", () => {})),
+    "semaphore of 4": () => client.lock("/bench/slots", () => {}, { size: 4 }),
+  };
+  console.log("| recipe | callers | a second | the nodes' µs |\n|---|---|---|---|");
+  for (const [name, call] of Object.entries(calls)) {
+    for (const callers of [1, 16]) {
+      const found = [];
+      for (let round = 0; round <= rounds; round++) {
+        let [made, before] = [0, nodesMicroseconds()];
+        const rate = await burst(() => call().then(() => made++), callers);
+        found.push([rate, (nodesMicroseconds() - before) / made]);
+      }
+      row(name, callers, ...[0, 1].map((place) => median(found.slice(1).map((each) => each[place])).toFixed(0)));
+    }
+  }
+}
+
+await { rates, memory, locks, recipes }[what](Number(count));
 await client.close();

@@ -23,9 +23,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--calls", type=int, default=1_000_000, help="over which the memory is measured")
     parser.add_argument("--locks", action="store_true", help="measure only a lock's hand-over, without etcd")
+    parser.add_argument("--recipes", action="store_true", help="measure only the recipes, without etcd")
     options = parser.parse_args()
-    binary = None if options.locks else newest_etcd()
-    if not (binary or options.locks) or shutil.which("npm") is None:
+    only = "locks" if options.locks else "recipes" if options.recipes else ""
+    binary = None if only else newest_etcd()
+    if not (binary or only) or shutil.which("npm") is None:
         parser.error("this needs npm and etcd: see bench/README.md")
     end_orderly()
     keep_bytecode()
@@ -41,7 +43,7 @@ def main() -> None:
             subprocess.run(command, check=True, timeout=RUN_SECONDS)
 
         if binary is None:
-            run("locks", options.rounds, ",".join(str(cluster.pid(name)) for name in cluster.names))
+            run(only, options.rounds, ",".join(str(cluster.pid(name)) for name in cluster.names))
             return
         with EtcdCluster(binary, directory / "etcd") as etcd:
             run("rates", options.rounds, etcd.urls[etcd.wait_for_leader(START_SECONDS)])

@@ -13,7 +13,7 @@ from functools import partial
 from statistics import median
 
 from bench.harness import data_directory, end_orderly, keep_bytecode, say
-from bench.json_puts import clients, locks, rates
+from bench.json_puts import clients, locks, rates, recipes
 from bench.json_puts.nodes import Figures
 from bench.machine_description import machine
 from tests.harness.process_cluster import ProcessCluster
@@ -40,6 +40,9 @@ def bursts(seconds: float) -> Iterator[tuple[str, Ways]]:
     ):
         contest = locks.Contest(count, callers, seconds)
         yield work, {PYTHON: contest.from_python, "JSON at the leader": contest.in_json}
+    for recipe, callers in itertools.product(recipes.RECIPES, (1, 16)):
+        way = partial(recipes.in_json, recipe, callers, seconds)
+        yield f"recipe: {recipe}, {callers} in flight", {"JSON at the leader": way}
 
 
 def programs() -> Iterator[tuple[str, Ways]]:

@@ -6,19 +6,23 @@ import asyncio
 import json
 import time
 import uuid
-from collections.abc import Generator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from typing import Any
 
 from bench.harness import data_directory
-from bench.json_puts.nodes import Figures, ask, connect, receive
+from bench.json_puts.nodes import Figures, Requests, ask, connect, receive, run_callers
 from bench.json_puts.rates import Meter
 from kvstore.client import AsyncClient
 from tests.harness.process_cluster import ProcessCluster
 
 TTL_SECONDS = 600  # no lease needs a renewal during a measurement
 SOCKETS, WAITERS_PER_SOCKET = 20, 500
+
+
+def hold(name: str, **fields: object) -> Requests:
+    lease = (yield {"op": "grant_lease", "ttl": TTL_SECONDS})["lease"]
+    yield {"op": "lock", "name": name, "lease": lease, "wait": 20, **fields}
+    yield {"op": "revoke_lease", "lease": lease}
 
 
 @dataclass(frozen=True)
@@ -52,29 +56,16 @@ class Contest:
     def in_json(self, cluster: ProcessCluster) -> Figures:
         count = 0
 
-        def contend(name: str) -> Generator[dict[str, Any], Any, None]:
+        def contend(name: str) -> Requests:
             nonlocal count
             while not count or time.monotonic() < meter.began + self.seconds:
-                lease = (yield {"op": "grant_lease", "ttl": TTL_SECONDS})["lease"]
-                yield {"op": "lock", "name": name, "lease": lease, "wait": 20}
+                yield from hold(name)
                 count += 1
-                yield {"op": "revoke_lease", "lease": lease}
 
         with connect(cluster.client_endpoints[cluster.wait_for_leader()]) as socket:
             ask(socket, "get", key="/warm")
-            callers, meter = dict(enumerate(map(contend, self._names()))), Meter(cluster)
-
-            def advance(number: int, answer: Any) -> None:
-                try:
-                    socket.send_json(callers[number].send(answer) | {"id": number})
-                except StopIteration:
-                    del callers[number]
-
-            for number in list(callers):
-                advance(number, None)
-            while callers:
-                answer = receive(socket)
-                advance(answer["id"], answer)
+            meter = Meter(cluster)
+            run_callers(socket, [*map(contend, self._names())])
             return meter.figures(count)
 
 

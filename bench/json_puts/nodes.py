@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Generator
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ import zmq
 from tests.harness.process_cluster import ProcessCluster
 
 Figures = dict[str, float]  # by unit
+Requests = Generator[dict[str, Any], Any, None]  # of one caller, which is sent the answer to each
 
 
 def processor_seconds(cluster: ProcessCluster) -> float:
@@ -37,3 +39,20 @@ def receive(socket: zmq.Socket[bytes]) -> Any:
 def ask(socket: zmq.Socket[bytes], op: str, **fields: Any) -> Any:
     socket.send_json({"op": op, **fields})
     return receive(socket)
+
+
+def run_callers(socket: zmq.Socket[bytes], callers: list[Requests]) -> None:
+    """Keeps one request of each caller in flight, until all have ended."""
+    left = dict(enumerate(callers))
+
+    def advance(number: int, answer: Any) -> None:
+        try:
+            socket.send_json(left[number].send(answer) | {"id": number})
+        except StopIteration:
+            del left[number]
+
+    for number in list(left):
+        advance(number, None)
+    while left:
+        answer = receive(socket)
+        advance(answer["id"], answer)
