@@ -82,7 +82,7 @@ def test_the_subscriber_tells_puts_from_deletes(tmp_path):
 
 @pytest.mark.full
 def test_the_programs_lose_and_repeat_nothing_when_the_leader_is_killed(tmp_path):
-    _, _, ask, write, rename, follow, register, _, lock = programs()
+    _, _, ask, write, rename, follow, register, work, _, lock = programs()
     with (
         ProcessCluster(tmp_path) as cluster,
         Client(cluster.endpoints, timeout_seconds=COMMAND_SECONDS) as client,
@@ -103,6 +103,9 @@ def test_the_programs_lose_and_repeat_nothing_when_the_leader_is_killed(tmp_path
             counted = [f"put /app/count {n}" for n in range(1, 101)]
             assert followed("delete")[1:] == [*counted, "put /app/limit 30", "delete /app/timeout "]
             assert client.get("/services/a").lease
+        with running("work", ask + work, cluster) as printed:
+            assert printed("ada") == ["ada@example.com 1"]
+            cluster.wait_for("the end of the job", lambda: not client.prefix("/mail/").items)
         with running("lock", lock, cluster):
             cluster.wait_for("the report", lambda: client.get("/report"))
 
