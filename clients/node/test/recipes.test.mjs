@@ -5,7 +5,7 @@ import { all, block, clientOf, range, refusal, scriptedNode, startCluster, start
 const cluster = await startCluster(after);
 const LONG = { ttlSeconds: 600 };
 const keysOf = async (client, prefix) => (await all(client.list(prefix, { bytes: true }))).map(({ key }) => key);
-const attemptOf = (client, name) => client.take(name, ({ attempt }) => attempt);
+const attemptOf = (client, name) => client.take(name, ({ attempt }) => attempt, { timeoutMs: 90_000 });
 const failing = () => Promise.reject(new RangeError("no"));
 
 test("a counter is exact, and says when a number cannot be", async (t) => {

@@ -164,3 +164,8 @@ def test_any_frame_gets_one_answer_and_only_json_is_carried_out(seed):
 def test_fields_that_do_not_go_together_are_named(fields, name):
     answer = Node().ask(f"{{{fields}}}".encode())
     assert answer["error"] == "bad_request" and name in answer["message"]
+
+
+def test_a_put_with_too_many_conditions_is_told_the_bound():
+    put = {"op": "put", "key": "7", "value": "", "ttl": 5, "when": [{"key": "7", "version": 0}] * 2000}
+    assert "at most 4096 strings" in translate(json.dumps(put).encode()).message
