@@ -183,6 +183,15 @@ test("a slot for which the node has no room asks again, and never watches", asyn
   assert.deepEqual([answers, node.got("list")], [[], []]);
 });
 
+test("the give-back of an aborted take outlasts an election, and comes before the revocation", async (t) => {
+  const stop = new AbortController();
+  const fail = () => (node.got("fail").length > 14 ? {} : refusal("overloaded", true));
+  const node = await scriptedNode(t, { ...GRANT, take: () => stop.abort() ?? null, fail });
+  await assert.rejects((await clientOf(t, node)).take("/q", assert.fail, { signal: stop.signal }), { code: "aborted" });
+  await until(() => node.got("revoke_lease").length);
+  assert.equal(node.got("fail").length, 15);
+});
+
 test("a recipe waits a moment for a new cluster's version, and not for ever", async (t) => {
   const answers = [refusal("upgrade_needed"), refusal("upgrade_needed"), { value: 1 }];
   const client = await clientOf(t, await scriptedNode(t, { add: () => answers.shift() ?? refusal("upgrade_needed") }));
