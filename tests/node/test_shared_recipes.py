@@ -25,6 +25,7 @@ pytestmark = [
 
 WAIT_SECONDS = 90
 KILLS = 10
+BACKLOG = 20  # a put is quicker than a job, so the last wait would grow with the test's duration
 PYTHON = "from assentd import *\nimport time\nclient = Client(timeout_seconds=90)\n"
 JAVASCRIPT = """
 import { setTimeout as sleep } from "node:timers/promises";
@@ -113,10 +114,14 @@ def test_no_job_is_lost_or_finished_twice_through_ten_leader_kills(folder, tmp_p
         queue, values, is_over = Queue(client, "/q"), [], threading.Event()
         workers = [stack.enter_context(running(*each, folder, cluster)) for each in WORKERS.items()]
 
+        def finished():
+            return [line for lines in workers for line in lines()]
+
         def produce():
             while not is_over.wait(0.01):
-                queue.put(value := str(len(values)), delay_seconds=0.2 * (len(values) % 5 == 0))
-                values.append(value)
+                if len(values) < len(finished()) + BACKLOG:
+                    queue.put(value := str(len(values)), delay_seconds=0.2 * (len(values) % 5 == 0))
+                    values.append(value)
 
         def await_progress():
             for lines in workers:
@@ -133,9 +138,6 @@ def test_no_job_is_lost_or_finished_twice_through_ten_leader_kills(folder, tmp_p
             cluster.wait_until_caught_up(leader)
         is_over.set()
         producer.result()
-
-        def finished():
-            return [line for lines in workers for line in lines()]
 
         cluster.wait_for("all jobs", lambda: not queue.length() and {*finished()} >= {*values}, WAIT_SECONDS)
         assert sorted(finished(), key=int) == values
