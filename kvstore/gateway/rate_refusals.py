@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from itertools import groupby
+from typing import Final
 
 import msgpack
 
@@ -19,6 +20,8 @@ from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.fields import FIRST_ARGUMENT
 from kvstore.protocol.recipes import is_rate, refused_rate_body
 from kvstore.protocol.users import user_tag_and_body
+
+_REMEMBER_SECONDS: Final = 60.0
 
 PassOn = Callable[[PendingFrame, list[bytes]], None]
 
@@ -47,6 +50,13 @@ class RateRefusals:
         self.exhausted = exhausted
         self._replies = replies
         self._pass_on = pass_on
+        self._forget_at = 0.0
+
+    def tend(self, now: float) -> None:
+        """Forgets the keys from time to time, or all writes would be searched for ever."""
+        if now >= self._forget_at:
+            self.exhausted.clear()
+            self._forget_at = now + _REMEMBER_SECONDS
 
     def take(self, frame: PendingFrame, bodies: list[bytes]) -> bool:
         """Passes a frame of writes on in parts if a read may refuse some of them. Otherwise returns False."""

@@ -43,7 +43,9 @@ class RateLimits(Writer):
                 self._put(key, value, flags=IGNORE_LEASE)
             else:
                 self._put(key, value, self._leases.idle_lease(max(kept_ms, turn - now + period), now))
-        elif len(self.exhausted) < _MAX_EXHAUSTED:
+        else:
+            if len(self.exhausted) >= _MAX_EXHAUSTED:
+                self.exhausted.clear()
             self.exhausted.add(key)
         return turn if turn - now <= wait_ms else 0, turn - now
 

@@ -6,8 +6,10 @@ from assentd import Client, Operation, Queue, QueueEmpty, SpaceExceeded
 from kvstore.gateway.alarms.claims import ALLOWANCE_BYTES, ITEM_BYTES
 from kvstore.gateway.alarms.space_alarm import SpaceAlarm, SpaceNotice, runs
 from kvstore.protocol.leases import grant_body
+from kvstore.recipes import Semaphore
 from raft.actor_messages import LAST_ROOM_BYTES, StateSize
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 
 
 def grants(alarm, count, ttl_seconds=10):
@@ -74,6 +76,8 @@ def test_workers_drain_a_queue_while_producers_are_refused(tmp_path):
             queue.take(wait_seconds=0)
         with client.lock("/lock"), queue.dead.take(wait_seconds=30) as job:
             assert job.failed_attempts == 2
+        with Semaphore(client, "/slots", 2) as slot:
+            wait_for(lambda: client.get(slot.key).version == 2, "the put that tells others of its slot")
         assert queue.length() == queue.dead.length() == 0
         with pytest.raises(SpaceExceeded):
             queue.put("more")
