@@ -18,7 +18,7 @@ from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment, shape
 from tests.harness.process_cluster import ProcessCluster
 from tests.harness.waiting import wait_for
-from tests.kvstore.client.fake_server import FakeCluster
+from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 DOCS = ROOT / "docs"
 
@@ -52,7 +52,7 @@ def test_two_processes_of_actors_talk():
 
 @pytest.mark.full
 def test_the_code_for_users_of_other_systems_runs():
-    with FakeCluster() as cluster:
+    with TimedCluster() as cluster:
         done = subprocess.run(
             [sys.executable, "-c", code_of(DOCS / "coming-from.md")],
             capture_output=True,

@@ -164,7 +164,7 @@ def test_the_only_worker_has_a_wrong_clock_that_also_jumps(worker, clock, caplog
 def test_an_idle_worker_notices_that_all_clocks_were_set_forward(worker, cluster, clock):
     schedule = worker(3600)
     clock.error = 3600
-    cluster.unix_time = clock.time
+    cluster.clock = clock.time
     assert schedule.seconds_to_next() == 0
     assert run_all(schedule) == [3600]
 
@@ -182,7 +182,7 @@ def test_a_worker_whose_date_jumps_in_an_outage_pauses_and_asks_again_later(
 ):
     schedule = worker(3600)
     clock.error = 3600
-    cluster.unix_time = clock.time
+    cluster.clock = clock.time
     with monkeypatch.context() as patch, pytest.raises(NoLeader):
         patch.setattr(cluster_clock, "_stamp", Mock(side_effect=NoLeader("no leader")))
         schedule.claim()
