@@ -198,6 +198,7 @@ class EntriesData:
     ticket: int
     log_first_index: int  # earlier entries are compacted
     data: bytes  # an encoded batch with the first of the wanted entries; empty if this node has none
+    first_index: int  # of the wanted entries
 
 
 SNAPSHOT_MESSAGES: tuple[type, ...] = (

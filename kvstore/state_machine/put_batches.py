@@ -17,7 +17,7 @@ from msgpack import Packer, unpackb
 
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, OK, PUT, UNPACK_ERRORS
 from kvstore.protocol.command_checksum import command_checksum
-from kvstore.protocol.fields import VALUE
+from kvstore.protocol.fields import LEASE, VALUE
 from kvstore.protocol.users import user_tag_of_body
 from kvstore.protocol_codes import TAG_BYTES
 from kvstore.state_machine.sessions import Sessions
@@ -124,10 +124,15 @@ def apply_puts(
     keys, values, after = puts.keys, puts.values, store.revision + 1
     # The result of a plain put is known before the put.
     results = list(map(_pack, zip(repeat(OK), range(after, after + len(keys)), repeat(None))))
-    overwritten = [0 if record is None else len(record[VALUE]) for record in map(store.get, keys)]
+    records = [*map(store.get, keys)]
+    overwritten = [0 if record is None else len(record[VALUE]) for record in records]
     sizes = map(add, map(len, bodies), map(len, results))
     touched = list(accumulate(map(add, map(add, sizes, overwritten), repeat(put_bytes))))
     count = bisect_right(touched, most_bytes) + 1
+    if (
+        store.leases()
+    ):  # whether a lease ends with its key depends on its keys right after that put
+        count = next((n for n, record in enumerate(records[:count], 1) if record and record[LEASE]), count)
     count = sessions.remember_all_new(
         puts.session_ids[:count],
         puts.sequences[:count],

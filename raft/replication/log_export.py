@@ -48,7 +48,7 @@ class LogExports:
         if log.first_index <= first_index <= last_index:
             batch = self._bodies.whole_if_intact(log.batch(first_index, last_index, ANSWER_BYTES)[0])
             data = b"" if batch is None else batch.encode()
-        return EntriesData(message.ticket, log.first_index, data)
+        return EntriesData(message.ticket, log.first_index, data, first_index)
 
     def _note(self, message: ReadEntries, now: float) -> None:
         known = self._readers.pop(message.reader, None)

@@ -30,7 +30,7 @@ class VersionApplied:
     """applier to gateway, at the start and after each change."""
 
     version: int
-    is_in_log: bool  # it came by an entry, and not by a snapshot
+    index: int  # of the entry that has raised it; 0: it came by a snapshot
 
 
 class ClusterVersion:

@@ -8,6 +8,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore import protocol_codes as codes
+from kvstore.protocol.recipes import JOB_KEY_BYTES
 from kvstore.state_machine.recipes import jobs, queues
 from tests.harness.bodies import set_quota_body
 from tests.harness.counted_calls import lines_of
@@ -234,6 +235,29 @@ def test_a_job_that_becomes_free_before_the_bookmark_comes_first(compacts):
         while log.machine.tidy():
             pass
     assert [taken(log)[0] for _ in range(3)] == [b"urgent", b"v", b"free"]
+
+
+@pytest.mark.parametrize("swept", range(1, 100, 3))
+def test_a_bookmark_misses_no_job_wherever_a_sweep_has_stopped(swept):
+    log = behind_claimed_jobs(20)
+    assert taken(log) == (b"free", 1) and log.do(take(log.lease()))[0] == NO_JOB
+    log.do(enqueue(b"a", b"b", b"c", b"d", b"e", priority=0))
+    log.put(b"/later")
+    store = log.machine.store
+    store._compaction.sweep(swept, store.revision, store.revision)
+    assert [taken(log)[0] for _ in range(5)] == [b"a", b"b", b"c", b"d", b"e"]
+
+
+def test_no_job_is_put_whose_keys_would_be_too_long_for_a_worker():
+    log, name = RecipeLog(), b"q" * (codes.MAX_KEY_BYTES - JOB_KEY_BYTES)
+    assert log.refused(enqueue(b"job", name=name + b"q"))[0] == codes.TOO_LARGE
+    log.do(enqueue(b"job", name=name, delay_ms=1))
+    for queue, how in (name, DEAD), (name + b"/dead", LATER):
+        log.pass_time(1)
+        lease = log.lease()
+        log.do(take(lease, queue))
+        log.do(take(lease, queue))
+        assert log.do(finish(lease, 0, how, 1, name=queue)) == [True]
 
 
 def test_a_take_behind_too_many_keys_is_refused_also_by_a_node_with_a_bookmark(monkeypatch):

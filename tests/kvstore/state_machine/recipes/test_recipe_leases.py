@@ -47,6 +47,18 @@ def test_below_version_6_no_lease_ends_with_its_key(bodies):
     assert log.ids() == [lease]
 
 
+@pytest.mark.parametrize("keys", [(b"/t", b"/u"), (b"/u", b"/t")])
+def test_a_run_of_puts_ends_the_same_leases_as_each_put_by_itself(keys):
+    log = RecipeLog()
+    session = log.open_session()
+    log.do(put_ttl())
+    log.put(b"/u", lease=log.lease_of(b"/t"))
+    bodies = [body_of(put(key), (session, 1 + n, 1)) for n, key in enumerate([*keys, *[b"/v"] * FEW_PUTS])]
+    singly = log.restored()
+    assert log.apply(*bodies) == [singly.apply(body)[0] for body in bodies]
+    assert log.ids() == singly.ids()
+
+
 def test_updates_leave_one_lease():
     log = RecipeLog()
     for _ in range(3):
