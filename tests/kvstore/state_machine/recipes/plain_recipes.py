@@ -174,7 +174,7 @@ class PlainRecipes:
         return name + folder + job.rpartition(b"/")[2]
 
     def _tried(self, name, job):
-        text = self._value(self._note(name, job))
+        text = self._value(self._note(name, job)).strip()
         return int(text) if re.fullmatch(rb"-?\d+", text) else 0
 
     def _claimed(self, name, job):
