@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvstore.cli import Group, output
+from kvstore.cli import ListsByDefault, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
 from kvstore.cli.times import format_time
@@ -23,13 +23,7 @@ if TYPE_CHECKING:
 _HEADER = ("JOB", "SCHEDULE", "NEXT", "LAST", "OUTCOME", "SECONDS", "WORKER")
 
 
-class _ListsByDefault(Group):
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        is_list = not args or (args[0].startswith(("/", "-")) and args[0] not in ctx.help_option_names)
-        return super().parse_args(ctx, ["list", *args] if is_list and not ctx.resilient_parsing else args)
-
-
-@click.group("jobs", cls=_ListsByDefault)
+@click.group("jobs", cls=ListsByDefault)
 def jobs() -> None:
     """Show and control the jobs of `assent cron` and of schedules in Python.
 

@@ -1,0 +1,130 @@
+"""queue: lists queues, shows their dead jobs, and retries those.
+
+Knows the upkeep of queues and how results are written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from kvstore.cli import ListsByDefault, exit_codes, output
+from kvstore.cli.data.kv import key_bytes
+from kvstore.cli.options import Invocation
+from kvstore.this_system import bytes_of
+
+MAX_QUEUES = 10_000  # of one list
+_TABLE_ROWS = 1000  # a table needs all of its rows at once, so further rows begin another table
+
+
+@click.group("queue", cls=ListsByDefault)
+def queue() -> None:
+    """Show queues and their dead jobs, and retry those.
+
+    Without a command, it lists the queues. Write a NAME or PATH as your programs do, with or without a first
+    slash.
+    """
+
+
+@queue.command("list")
+@click.argument("path", required=False)
+@click.pass_obj
+def list_queues(invocation: Invocation, path: str | None) -> None:
+    """Show how many jobs of each queue below PATH are waiting, delayed, claimed and dead.
+
+    It reads the names of all keys below PATH, or without PATH of all keys. An empty queue is not listed.
+    """
+    from kvstore.recipes import queue_upkeep
+
+    with invocation.client() as client:
+        rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(key_bytes(path or ""), MAX_QUEUES))
+    if invocation.write_out == "json":
+        output.write_json({"queues": [row._asdict() | {"name": output.json_bytes(row.name)} for row in rows]})
+    elif not rows:
+        output.say("assent: no queue has jobs" + (f" below {path}" if path else ""))
+    else:
+        cells = [(name, *(b"%d" % count for count in counts)) for name, *counts in rows]
+        _write(invocation, ("QUEUE", "WAITING", "DELAYED", "CLAIMED", "DEAD"), cells)
+    if is_cut:
+        output.say(f"assent: these are only {MAX_QUEUES} of the queues: give a longer PATH")
+        raise click.exceptions.Exit(exit_codes.REFUSED)
+
+
+@queue.command("dead")
+@click.argument("name")
+@click.pass_obj
+def dead(invocation: Invocation, name: str) -> None:
+    """Show the dead jobs of the queue NAME, with their attempts and last errors.
+
+    JSON has one document for each job.
+    """
+    from kvstore.recipes import queue_upkeep
+
+    header, rows, after, count = ("ID", "ATTEMPTS", "CLAIMED", "ERROR"), [], b"", 0
+    with invocation.client() as client:
+        while True:
+            jobs, after, _ = client.lowlevel.run(queue_upkeep.dead_jobs(_name(name), after))
+            count += len(jobs)
+            for job in jobs:
+                if invocation.write_out == "json":
+                    output.write_json(job._asdict() | {"id": output.json_bytes(job.id)})
+                    continue
+                attempts, claimed = str(job.attempts or "-").encode(), b"yes" if job.is_claimed else b"no"
+                rows.append((job.id, attempts, claimed, " ".join(job.error.split()).encode()))
+            if rows and (not after or len(rows) >= _TABLE_ROWS):
+                _write(invocation, header, rows)
+                rows = []
+            if not after:
+                break
+    if not count:
+        output.say(f"assent: {name} has no dead jobs")
+
+
+@queue.command("retry")
+@click.argument("name")
+@click.argument("ids", metavar="[ID]...", nargs=-1)
+@click.option("--all", "is_all", is_flag=True, help="Retry all jobs that are dead now.")
+@click.pass_obj
+def retry(invocation: Invocation, name: str, ids: tuple[str, ...], is_all: bool) -> None:
+    """Move dead jobs back into the queue NAME, with fresh attempts.
+
+    A job that a worker of the dead jobs has claimed stays. If any job stays, the exit code is 10, or 4 if the
+    only fault is an ID that names no dead job.
+    """
+    from kvstore.recipes import queue_upkeep
+
+    if bool(ids) == is_all:
+        raise click.UsageError("give either the ids of jobs, or --all")
+    if is_all:
+        steps = queue_upkeep.retry_all(_name(name))
+    else:
+        steps = queue_upkeep.retry(_name(name), [*map(bytes_of, ids)])
+    with invocation.client() as client:
+        retried = client.lowlevel.run(steps)
+    if invocation.write_out == "json":
+        left = [{"id": output.json_bytes(job_id), "reason": why} for job_id, why in retried.left.items()]
+        output.write_json({"retried": retried.moved, "left_count": retried.left_count, "left": left})
+    else:
+        output.say(f"retried {output.counted(retried.moved, 'job')} of {name}")
+        for job_id, why in retried.left.items():
+            output.say(f"assent: {job_id.decode(errors='replace')} {why}")
+        if unnamed := retried.left_count - len(retried.left):
+            output.say(f"assent: {unnamed} more were left")
+    if retried.left:
+        is_unknown = set(retried.left.values()) == {queue_upkeep.NOT_DEAD}
+        raise click.exceptions.Exit(exit_codes.KEY_NOT_FOUND if is_unknown else exit_codes.REFUSED)
+
+
+def _name(text: str) -> bytes:
+    if not (name := key_bytes(text).rstrip(b"/")):
+        raise exit_codes.BadKey("bad key: a queue needs a name")
+    return name
+
+
+def _write(invocation: Invocation, header: Sequence[str], rows: Sequence[Sequence[bytes]]) -> None:
+    if invocation.write_out == "table":
+        output.write_table(header, rows)
+    else:
+        for row in rows:
+            output.write_line(*row)

@@ -1,0 +1,84 @@
+"""`assent queue`, against a cluster of real sockets."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvstore.cli import cli
+from kvstore.cli.data import queues
+from kvstore.client import Client
+from kvstore.recipes import Queue
+from tests.kvstore.client.fake_server import FakeCluster
+
+ERROR = "no\n\x1b[2Jaddress"
+
+
+@pytest.fixture
+def client(monkeypatch) -> Iterator[Client]:
+    with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        cluster.tell_time(time.time())
+        monkeypatch.setenv("ASSENT_ENDPOINTS", ",".join(cluster.endpoints))
+        yield client
+
+
+@pytest.fixture
+def ids(client: Client) -> list[str]:
+    """Of three dead jobs. A fourth one waits."""
+    queue = Queue(client, "/app/mail", max_attempts=1)
+    ids = queue.put(*"abcd")[:3]
+    for _ in ids:
+        queue.take().fail(ERROR)
+    return ids
+
+
+def run(*words: str, expect: int = 0) -> Result:
+    result = CliRunner().invoke(cli, ["--timeout=30", "queue", *words])
+    assert result.exit_code == expect, f"{words}: {result.output} {result.exception!r}"
+    return result
+
+
+def test_queues_are_listed_in_each_form_and_a_cut_list_fails(client, ids, monkeypatch):
+    Queue(client, b"/other/\xff").put("a")
+    assert run("/app").stdout == "/app/mail\t1\t0\t0\t3\n"
+    assert run("list", "/app", "-w", "table").stdout.split()[:5] == [
+        "QUEUE",
+        "WAITING",
+        "DELAYED",
+        "CLAIMED",
+        "DEAD",
+    ]
+    mail, other = json.loads(run("-w", "json").stdout)["queues"]
+    assert mail == {"name": "/app/mail", "waiting": 1, "delayed": 0, "claimed": 0, "dead": 3}
+    assert other["name"] == {"base64": "L290aGVyL/8="}
+    assert "no queue has jobs below /none" in run("/none").output
+    monkeypatch.setattr(queues, "MAX_QUEUES", 1)
+    assert "give a longer PATH" in run(expect=10).output
+
+
+def test_dead_jobs_are_shown_one_a_line_with_their_errors_as_text(ids):
+    assert run("dead", "/app/mail/").stdout.splitlines()[0] == f"{ids[0]}\t1\tno\tno \x1b[2Jaddress"
+    assert "no \\x1b[2Jaddress" in run("dead", "/app/mail", "-w", "table").stdout
+    documents = map(json.loads, run("dead", "/app/mail", "-w", "json").stdout.splitlines())
+    assert [*documents] == [{"id": each, "attempts": 1, "error": ERROR, "is_claimed": False} for each in ids]
+    assert "has no dead jobs" in run("dead", "/app").output
+    run("dead", "/", expect=5)
+
+
+def test_a_retry_says_what_it_has_left_and_fails_then(client, ids):
+    run("retry", "/app/mail", expect=2)
+    run("retry", "/app/mail", ids[0], "--all", expect=2)
+    assert "retried 1 job of /app/mail" in run("retry", "/app/mail", ids[0]).output
+    assert f"{ids[0]} is no dead job" in run("retry", "/app/mail", ids[0], expect=4).output
+    with Queue(client, "/app/mail/dead", ttl_seconds=600).take():
+        answer = json.loads(run("retry", "/app/mail", "--all", "-w", "json", expect=10).stdout)
+    assert answer == {
+        "retried": 1,
+        "left_count": 1,
+        "left": [{"id": ids[1], "reason": "is claimed by a worker"}],
+    }
+    assert run().stdout == "/app/mail\t3\t0\t0\t0\n"
