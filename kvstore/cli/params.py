@@ -6,7 +6,7 @@ May know click and the bounds of the protocol.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -44,19 +44,14 @@ class Size(WholeNumber):
     """A number of bytes, which may have a unit: 500, 64KiB, 100MB."""
 
     name = "size"
-    _BYTES: Final = {"": 1, "b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9} | {
-        letter + end: 1024**power for power, letter in enumerate("kmg", 1) for end in ("", "ib")
-    }
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        text = str(value).lower()
-        number = text.rstrip("kmgib")
-        unit_bytes, digits = self._BYTES.get(text[len(number) :]), number.strip()
-        if not (digits.isascii() and digits.isdecimal() and len(digits) < 20 and unit_bytes):
-            self.fail(
-                f"{value!r} is no size: expected a whole number, such as 500, 64KiB or 100MiB.", param, ctx
-            )
-        return super().convert(int(digits) * unit_bytes, param, ctx)
+        from kvstore.byte_sizes import parse_size
+
+        try:
+            return super().convert(parse_size(str(value)), param, ctx)
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
 
 
 class Duration(click.types.IntParamType):

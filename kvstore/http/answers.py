@@ -14,6 +14,7 @@ from kvstore.client import (
     Compacted,
     FutureRevision,
     LeaseNotFound,
+    LimitExceeded,
     MaybeApplied,
     PermissionDenied,
     RequestRefused,
@@ -46,6 +47,11 @@ def as_json(found: Found, status: int = 200) -> Response:
     return Response(json.dumps(found), status, media_type="application/json")
 
 
+def text_of(data: bytes) -> str:
+    """Returns a key or a value for JSON. A byte that is not valid UTF-8 becomes a lone surrogate."""
+    return data.decode("utf-8", "surrogateescape")
+
+
 def in_words(error: Exception) -> str:
     """Returns the text of an error. Nodes refuse a revision in etcd's words, which tell a person little."""
     if isinstance(error, FutureRevision):
@@ -68,6 +74,9 @@ def failure(error: Exception) -> Response:
         status, reason = 404, "gone"
     elif isinstance(error, MaybeApplied):
         status, reason, text = 503, "unavailable", f"{text}. The change may have been made: look again"
+        details = {"may_be_made": True}
+    elif isinstance(error, LimitExceeded):
+        status, reason = 429, "limit"
     elif isinstance(error, RequestRefused | Unreachable):
         status, reason = 503, "unavailable"
     else:

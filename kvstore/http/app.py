@@ -23,9 +23,11 @@ from kvstore.client import AssentError, AsyncClient
 from kvstore.http import prometheus
 from kvstore.http.access import Access, Policy
 from kvstore.http.health import APPLIED_SECONDS, Check, liveness, readiness, report
-from kvstore.http.jobs import JobLister, metrics_of
+from kvstore.http.jobs import metrics_of
 from kvstore.http.observer import Observer
 from kvstore.http.overview_data import overview
+from kvstore.http.shared_readings import SharedReading
+from kvstore.recipes import Jobs, JobStatus
 
 PAGE: Final = Path(__file__).with_name("page")
 SCRAPE_SECONDS: Final = 2.0  # how long a node may take to return its metrics
@@ -57,7 +59,7 @@ class App:
         self._names_jobs = not (closed_because or has_login)
         self._hides_users = hides_users
         self._has_keys = bool(user)
-        self._jobs = JobLister(client)
+        self._jobs = SharedReading[list[JobStatus]](Jobs(client).list)
         self.observer = Observer(client, endpoints)
         policy = Policy(closed_because, has_login, may_edit, needs_https)
         self._access = Access(client, self.observer, user, policy)
@@ -87,7 +89,8 @@ class App:
             return PlainTextResponse(f"the jobs cannot be read: {error}\n", 503)
 
     async def _of_jobs(self) -> dict[str, Any]:
-        return metrics_of((await self._jobs.listing()).jobs, with_names=self._names_jobs)
+        jobs, _ = await self._jobs.result()
+        return metrics_of(jobs, with_names=self._names_jobs)
 
     async def _of_jobs_if_open(self) -> dict[str, Any]:
         """A node's own key may read nothing, and each attempt would be a line in the audit log."""
@@ -122,6 +125,7 @@ class App:
                 shows_store=not standing.hint,
                 store_hint=standing.hint,
                 shows_names=standing.sees_names,
+                beside=(self._endpoint, request.scope["server"][1]) if self._is_beside else None,
             )
         )
 

@@ -12,31 +12,35 @@ from typing import Final
 
 from starlette.routing import Route
 
-from kvstore.client import AsyncClient, Compacted, PermissionDenied, Right
+from kvstore.client import AsyncClient, Compacted, PermissionDenied, Right, TooLarge
 from kvstore.client.history import job_keys
 from kvstore.client.history.log import log_steps
+from kvstore.client.history.past import moment_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history_results import KeyChange, LogEntry
+from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.tree import tree_path
-from kvstore.http.answers import Found
+from kvstore.http.answers import Found, text_of
 from kvstore.http.lease_listing import Reading
+from kvstore.http.own_rights import OwnRights
 from kvstore.http.past_reader import PastReader
-from kvstore.http.store_as_json import Question, places_of, route, text_of, told
+from kvstore.http.read_routes import Question, route
+from kvstore.http.store_as_json import told
 
 PAGE_REVISIONS: Final = 25
 SEARCHED_REVISIONS: Final = 2000  # for one answer that leaves some out
 MAX_JOBS: Final = 500  # that one answer looks up
 PAGE_KEYS: Final = 10_000  # after so many changes, a page ends with the next whole revision
+SLOW_PAGE_KEYS: Final = 1000  # the same for compacted revisions: fewer than a node sends at once
 SHOWN_KEYS: Final = 20  # of one revision
+WIDE_KEYS: Final = 4096  # a path with more is slow to search for its compacted revisions
 
 
 def changes_routes(client: AsyncClient, *, user: str = "", rights: Sequence[Right] = ()) -> list[Route]:
-    return [route("changes", partial(_changes, client, user, rights))]
+    return [route("changes", partial(_changes, client, OwnRights(client, user, rights)))]
 
 
-async def _changes(
-    client: AsyncClient, user: str, rights: Sequence[Right], asked: Question, reading: Reading
-) -> Found:
+async def _changes(client: AsyncClient, rights: OwnRights, asked: Question, reading: Reading) -> Found:
     """The revisions up to `until` that changed `path`; with `deleted` 1, those that deleted keys there.
 
     `user` selects an author. With `hide` 1, the routine of jobs and leases is left out, and `hidden` counts
@@ -46,19 +50,26 @@ async def _changes(
     path, only_deleted, hides = tree_path(asked.key("path")), asked.number("deleted"), asked.number("hide")
     reader, author = PastReader(client, reading), asked.key("user").decode(errors="replace")
     routine, until = Routine(reader), asked.number("until")
+    try:
+        wide_floor = await _floor_if_wide(reader, path)
+    except PermissionDenied as error:
+        if path or not (places := await rights.places(reading)):
+            raise
+        return {"entries": [], "go_on_at": 0, "places": places, "refusal": str(error)}
+    # For each page of compacted revisions, a node sorts all keys of the path. So such a page is read only on
+    # demand, and only once.
+    is_slow = 0 < until <= wide_floor
+    since = wide_floor + 1 if wide_floor and not is_slow else None
     entries: list[LogEntry] = []
     hidden = 0
     # Most lists fill their page at once, and are read again every few seconds.
-    for limit in (PAGE_REVISIONS, SEARCHED_REVISIONS):
-        try:
-            steps = log_steps(
-                Keys(path, "tree"), None, until or None, author, limit, values=False, most_rows=PAGE_KEYS
+    for limit in (PAGE_REVISIONS,) if is_slow else (PAGE_REVISIONS, SEARCHED_REVISIONS):
+        most_rows = SLOW_PAGE_KEYS if is_slow else PAGE_KEYS
+        log = await reader.run(
+            log_steps(
+                Keys(path, "tree"), since, until or None, author, limit, values=False, most_rows=most_rows
             )
-            log = await reader.run(steps)
-        except PermissionDenied as error:
-            if path or not (places := await places_of(client, user, rights, reading)):
-                raise
-            return {"entries": [], "go_on_at": 0, "places": places, "refusal": str(error)}
+        )
         for entry in log.entries:
             until = entry.revision - 1 if log.more or entry is not log.entries[-1] else 0
             shown = _deletions(entry) if only_deleted else entry
@@ -73,10 +84,19 @@ async def _changes(
     return {
         "entries": [*map(_entry, entries)],
         "hidden": hidden,
-        "go_on_at": until if log.entries else 0,
+        "go_on_at": (until if log.entries else 0) or (wide_floor if since else 0),
         "floor": log.floor,
         "floor_time": log.floor_time and log.floor_time.timestamp(),
     }
+
+
+async def _floor_if_wide(reader: PastReader, path: bytes) -> int:
+    """Returns the last compacted revision of a path with many keys, and otherwise 0."""
+    with suppress(TooLarge):  # the longest keys have none below them
+        if (await reader.range(key_prefix(path + b"/"), count_only=True)).count > WIDE_KEYS:
+            floor = (await reader.run(moment_steps(Keys(path, "tree"), 0))).floor
+            return floor if floor > 1 else 0
+    return 0
 
 
 class Routine:

@@ -15,7 +15,7 @@ from kvstore.client import AsyncClient
 from kvstore.client.ops.kv import one_key
 from kvstore.http.answers import FAILURES, Refusal, failure
 from kvstore.http.past_reader import PastReader
-from kvstore.http.store_as_json import FROM_LEADER, Question
+from kvstore.http.read_routes import FROM_LEADER, Question
 
 
 def download_routes(client: AsyncClient) -> list[Route]:

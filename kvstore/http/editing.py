@@ -8,12 +8,13 @@ from typing import Final
 
 from kvstore.client import AsyncClient, Compare, KeyValue, Operation
 from kvstore.client.locks.contenders import lock_of
-from kvstore.http.answers import Action, Found, Given, Refusal
+from kvstore.http.answers import Action, Found, Given, Refusal, text_of
 from kvstore.http.lease_listing import Reading
 from kvstore.http.past_reader import PastReader
-from kvstore.http.store_as_json import shown_record, text_of
+from kvstore.http.store_as_json import shown_record
 from kvstore.http.syntax import check_syntax
 
+BY_HAND: Final = "by hand, in the web UI"
 _READING: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 2.0}
 
 
@@ -36,6 +37,7 @@ async def _write(client: AsyncClient, value: bytes | None, given: Given) -> Foun
         raise Refusal(404, "gone", "the key does not exist")
     if now is not None and now.lease:
         _check_leased(now, is_forced=given.get("force", bool, False))
+        message = message or BY_HAND  # nothing else tells this change from the routine of a program
     write = Operation.delete(key) if value is None else Operation.put(key, value, ignore_lease=bool(now))
     unchanged = Compare.is_unchanged(now) if now else Compare.is_absent(key)
     result = await client.txn().when(unchanged).then(write).commit(message=message)

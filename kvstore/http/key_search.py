@@ -6,11 +6,11 @@ the user may read. One answer reads a bounded number of them, and says where to 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from time import monotonic
 from typing import Final, NamedTuple
 
-from kvstore.client import Right
+from kvstore.client import RangeResult, Right
 from kvstore.client.ops.kv import key_prefix
 from kvstore.http.past_reader import PastReader
 from kvstore.protocol_codes import READS, TREE
@@ -38,21 +38,29 @@ def readable_spans(rights: Sequence[Right]) -> Iterator[Span]:
             yield right.key, (right.scope != TREE and right.range_end) or right.key + b"\0"
 
 
+async def name_pages(
+    reader: PastReader, spans: Sequence[Span], *, after: bytes = b"", revision: int = 0
+) -> AsyncIterator[RangeResult]:
+    """Yields the keys after the key `after`, without their values. Spans may overlap."""
+    for first, end in sorted(spans):
+        more = True
+        while more and ((start := max(first, after + b"\0")) < end or end == _NO_END):
+            page = await reader.range((start, end), limit=PAGE_NAMES, revision=revision, keys_only=True)
+            more, after = page.more, page.items[-1].key if page.items else after
+            yield page
+
+
 async def keys_containing(
     reader: PastReader, text: bytes, spans: Sequence[Span], *, after: bytes, revision: int, most: int
 ) -> Hits:
     """Returns up to `most` keys after the key `after`. Upper and lower case count as the same."""
     sought, found, until = _folded(text), list[bytes](), monotonic() + SEARCH_SECONDS
-    for first, end in sorted(spans):
-        more = True
-        while more and ((start := max(first, after + b"\0")) < end or end == _NO_END):
-            page = await reader.range((start, end), limit=PAGE_NAMES, revision=revision, keys_only=True)
-            found += [item.key for item in page.items if sought in _folded(item.key)]
-            more, after = page.more, page.items[-1].key if page.items else after
-            if len(found) > most:
-                return Hits(found[:most], found[most - 1])
-            if more and monotonic() >= until:
-                return Hits(found, after)
+    async for page in name_pages(reader, spans, after=after, revision=revision):
+        found += [item.key for item in page.items if sought in _folded(item.key)]
+        if len(found) > most:
+            return Hits(found[:most], found[most - 1])
+        if page.more and monotonic() >= until:
+            return Hits(found, page.items[-1].key)
     return Hits(found, b"")
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypedDict
 
 from kvstore.client import AsyncClient, PermissionDenied
 from kvstore.client.ops.kv import Consistency
 
+MAX_KEYS: Final = 10_000  # that a lease can have
 AT_ONCE: Final = 1000  # leases that are asked for together; the client takes more requests than this
 
 
@@ -20,14 +22,20 @@ class Reading(TypedDict):
 
 
 class SeenLease(NamedTuple):
-    """A lease that has not ended. `keys` is None if there are more than were asked for, or if the reader may
-    not read them."""
+    """A lease that has not ended. `keys` is None if there are more than were asked for, or if it
+    `is_hidden`: the reader may not read them."""
 
     id: int
     remaining_seconds: int
     ttl_seconds: int
     key_count: int
     keys: list[bytes] | None
+    is_hidden: bool
+
+    @property
+    def digest(self) -> str:
+        """Stands for what ends with the lease. Of keys that were not read, only the number counts."""
+        return hashlib.sha256(repr((self.key_count, sorted(self.keys or ()))).encode()).hexdigest()
 
 
 async def read_leases(
@@ -55,4 +63,5 @@ async def _read(client: AsyncClient, lease: int, most_keys: int, reading: Readin
             keys = None
     if info.remaining_seconds is None or info.ttl_seconds is None:
         return None
-    return SeenLease(lease, info.remaining_seconds, info.ttl_seconds, info.key_count, keys)
+    is_hidden = keys is None and info.key_count <= most_keys
+    return SeenLease(lease, info.remaining_seconds, info.ttl_seconds, info.key_count, keys, is_hidden)

@@ -13,6 +13,7 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
                   (a second), write_seconds, read_seconds (99 % took no longer). Null: nothing was seen.
                   `newest` has these five of the newest second
     endpoints     for ASSENT_ENDPOINTS
+    beside        [node, port] if a node serves this page at that port, and otherwise null
     shows_store   the page may show keys, leases, locks and watches
     store_hint    why it may not, and how to see them; empty if it may
 """
@@ -55,9 +56,11 @@ def overview(
     shows_store: bool = False,
     store_hint: str = "",
     shows_names: bool = True,
+    beside: tuple[str, int] | None = None,
 ) -> dict[str, Any]:
     """Before all nodes were asked, `nodes` is empty. `seconds` are in order, and the last `span_seconds` are
-    shown. The default is 5 minutes while the process is young, and an hour after that."""
+    shown. The default is 5 minutes while the process is young, and an hour after that. `beside` has the
+    endpoint of the node that serves the page, and the page's port."""
     recent = sorted(happenings, key=lambda each: each.began_at)[-MAX_HAPPENINGS:]
     found = problems(nodes, now, recent) if nodes else []
     if not shows_names:
@@ -78,6 +81,7 @@ def overview(
         "happenings": [each._asdict() for each in recent],
         "rates": _rates(seconds, now, min(max(span_seconds, 1), MAX_SECONDS)),
         "endpoints": ",".join(dict.fromkeys(filter(None, map(_address_of, nodes)))),
+        "beside": beside and next(([it.name, beside[1]] for it in nodes if it.endpoint == beside[0]), None),
         "shows_store": shows_store,
         "store_hint": store_hint,
     }
@@ -88,7 +92,8 @@ def _summary(nodes: Sequence[SeenNode], absent: set[str], now: float) -> str:
         return ""
     heard = {node.name for node in nodes if is_heard(node, now)}
     leader = leader_of(nodes, now)
-    says = [f"{leader.node if leader else 'Nobody'} leads.", f"{len(heard)} of {len(nodes)} nodes answer."]
+    leads = f"{leader.node} leads." if leader else "No leader answers."  # a silent node may lead
+    says = [leads, f"{len(heard)} of {len(nodes)} nodes answer."]
     if leader and len(nodes) == 1:
         return f"{leader.node} leads. It is the only node."
     if leader:
@@ -131,7 +136,7 @@ def _node_rows(nodes: Sequence[SeenNode], found: Sequence[Problem], now: float) 
                 row["role"] = "fenced" if status.fenced else status.role.removeprefix("pre-")
                 if row["member"] in ("learner", "spare") and row["role"] == "follower":
                     row["role"] = row["member"]
-                row["behind"] = newest - status.applied_index
+                row["behind"] = newest - status.applied_index if leader else None  # only it knows the end
         rows.append(row)
     return rows
 

@@ -24,12 +24,12 @@ from kvstore.client import (
 from kvstore.client.history.methods import AsyncHistory, History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
-from kvstore.client.history_results import Skipped, lease_note, list_hint
+from kvstore.client.history_results import KeyChange, Skipped, lease_note, list_hint
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.steps import Steps
-from kvstore.http.answers import Action, Found, Given, Refusal
+from kvstore.http.answers import Action, Found, Given, Refusal, text_of
 from kvstore.http.past_reader import when_of
-from kvstore.http.store_as_json import VALUE_BYTES, beginning_of, text_of, told
+from kvstore.http.store_as_json import VALUE_BYTES, beginning_of, told
 
 MAX_KEYS: Final = 150_000  # of a plan
 SHOWN_KEYS: Final = 2000  # of its changes, and of the keys that it leaves out
@@ -144,12 +144,18 @@ def _records_in(result: object) -> Iterator[KeyValue]:
 
 
 def _digest(plan: Plan) -> str:
-    """Covers each write, and the version that it replaces."""
+    """Covers each write with its lease, and the version that it replaces."""
     digest = hashlib.sha256()
     for key, before, after, *_ in sorted(plan.changes, key=lambda change: change.key):
         sizes = len(key), before.mod_revision if before else 0, len(after.value) if after else -1
-        digest.update(b"%d %d %d " % sizes + key + (after.value if after else b""))
+        digest.update(
+            b"%d %d %d %d " % (*sizes, after.lease if after else 0) + key + (after.value if after else b"")
+        )
     return digest.hexdigest()
+
+
+def _gravest_first(change: KeyChange) -> tuple[bool, bool]:
+    return change.kind != "deleted", not lease_note(change)
 
 
 def _described(plan: Plan) -> Found:
@@ -164,7 +170,7 @@ def _described(plan: Plan) -> Found:
             **({"lease_note": note} if (note := lease_note(change)) else {}),
             **told(plan.last_changes.get(change.key)),
         }
-        for change in plan.changes[:SHOWN_KEYS]
+        for change in sorted(plan.changes, key=_gravest_first)[:SHOWN_KEYS]
     ]
     return {
         "digest": _digest(plan),
@@ -172,6 +178,7 @@ def _described(plan: Plan) -> Found:
         "revision": plan.revision,
         "changes": changes,
         "counts": Counter(change.kind for change in plan.changes),
+        "lease_notes": Counter(filter(None, map(lease_note, plan.changes))),
         "pieces": len(plan.pieces),
         "warning": plan.warning,
         **({"hint": hint} if (hint := list_hint(plan)) else {}),

@@ -5,7 +5,7 @@ answer is one page of something, so it takes as long with a million keys as with
 
 - In JSON, keys and values are text. A byte that is not valid UTF-8 becomes a lone surrogate, as with Python's
   "surrogateescape". In a URL, keys are percent-encoded bytes.
-- Without a leader, any node answers from what it has. The answer then has `is_stale`.
+- An answer that is stale, cut short or limited by the user's rights says so in its `gaps`.
 - With `at`, a revision or a time, the keys are shown as they were then.
 """
 
@@ -14,53 +14,48 @@ from __future__ import annotations
 import asyncio
 import time
 from bisect import bisect_right
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeAlias
-from urllib.parse import unquote_to_bytes
+from typing import Final, Protocol
 
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
 from kvstore.client import (
-    AssentError,
     AsyncClient,
     Compacted,
     KeyValue,
     PermissionDenied,
-    RequestRefused,
     Right,
     TooLarge,
-    Unreachable,
 )
 from kvstore.client.history.past import read_past
 from kvstore.client.history_results import Stamp
 from kvstore.client.locks.contenders import lock_of
 from kvstore.client.ops.kv import key_prefix, key_range, one_key
 from kvstore.client.ops.tree import children_call, tree_path
-from kvstore.http.answers import Found, as_json, failure, in_words
+from kvstore.http import gaps
+from kvstore.http.answers import Found, as_json, in_words, text_of
 from kvstore.http.key_history import last_deletion, past_versions
 from kvstore.http.key_search import ALL_KEYS, keys_containing, readable_spans
-from kvstore.http.lease_listing import Reading, SeenLease, read_leases
+from kvstore.http.lease_listing import MAX_KEYS, Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
+from kvstore.http.own_rights import OwnRights
 from kvstore.http.past_reader import Moment, PastReader
 from kvstore.http.problems import is_heard
+from kvstore.http.read_routes import Answer, Question, route
 from kvstore.http.recipe_places import is_lock
-from kvstore.protocol_codes import READS, TREE
 
 PAGE: Final = 200  # names or keys in one answer
 PAGE_LEASES: Final = 100
 SHOWN_KEYS: Final = 3  # of each lease in a list
 FEW_KEYS: Final = 100  # a list shows no keys for a lease with more than this: reading them takes too long
-MAX_KEYS: Final = 10_000  # that a lease can have
 MAX_MOMENTS: Final = 1000
 VALUE_BYTES: Final = 64 << 10  # of a value, unless all of it is asked for
 LABEL_BYTES: Final = 200  # of a value that says who holds a lock
-FROM_LEADER: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 1.0}
-FROM_ANY_NODE: Final[Reading] = {"consistency": "local", "timeout_seconds": 2.0}
 # Keys that no path leads to, because they do not begin with a slash. An end of one zero byte means no end.
 PATHLESS: Final = ((b"\0", b"/"), (b"0", b"\0"))
 
@@ -75,32 +70,11 @@ class ObserverView(Protocol):
         """Polls the nodes again, unless their answers are fresh."""
 
 
-class Question:
-    """The parameters in the query string of a request."""
-
-    def __init__(self, query: bytes) -> None:
-        parts = (part.partition(b"=") for part in query.split(b"&"))
-        self._values = {name.decode("latin-1"): unquote_to_bytes(value) for name, _, value in parts}
-
-    def key(self, name: str) -> bytes:
-        return self._values.get(name, b"")
-
-    def number(self, name: str) -> int:
-        """Returns 0 if none was given. Raises ValueError."""
-        given = self._values.get(name, b"")
-        if given and not (given.isdigit() and len(given) < 20):
-            raise ValueError(f"{name}: expected a whole number, got {text_of(given)!r}")
-        return int(given or 0)
-
-
-Answer: TypeAlias = Callable[[Question, Reading], Awaitable[Found]]
-
-
 def store_routes(
     client: AsyncClient, observer: ObserverView, *, user: str = "", rights: Sequence[Right] = ()
 ) -> list[Route]:
     """Returns the routes for a client that may read the store. `user` is the name of its user."""
-    store = _Store(client, observer, user, rights)
+    store = _Store(client, observer, OwnRights(client, user, rights))
     answers: dict[str, Answer] = {
         "keys": store.children,
         "keys/pathless": store.pathless,
@@ -121,26 +95,8 @@ def closed_store_routes(reason: str) -> list[Route]:
     async def refuse(_: Request) -> Response:
         return as_json({"error": reason}, 403)
 
-    parts = ("keys", "changes", "leases", "locks", "jobs", "watches", "clients", "space", "users")
+    parts = ("keys", "changes", "leases", "locks", "jobs", "queues", "watches", "clients", "space", "users")
     return [Route(f"/api/{part}{{rest:path}}", refuse) for part in parts]
-
-
-def route(path: str, answer: Answer) -> Route:
-    async def respond(request: Request) -> Response:
-        try:
-            question = Question(request.scope["query_string"])
-            try:
-                return as_json(await answer(question, FROM_LEADER))
-            except (RequestRefused, Unreachable):
-                return as_json({**await answer(question, FROM_ANY_NODE), "is_stale": True})
-        except (AssentError, ValueError) as error:
-            return failure(error)
-
-    return Route(f"/api/{path}", respond, methods=["GET"])
-
-
-def text_of(data: bytes) -> str:
-    return data.decode("utf-8", "surrogateescape")
 
 
 def beginning_of(value: bytes, most_bytes: int) -> bytes:
@@ -166,28 +122,6 @@ def told(stamp: Stamp | None) -> Found:
         return {"changed": None, "author": None, "message": None}
     changed = Moment(stamp.time.timestamp(), True)
     return {"changed": changed, "author": stamp.author, "message": stamp.message}
-
-
-async def _rights_of(
-    client: AsyncClient, name: str, rights: Sequence[Right], reading: Reading
-) -> Sequence[Right]:
-    """Asks for the rights of a user, unless they are given."""
-    if name and not rights:
-        with suppress(AssentError):
-            return (await client.users.show(name, timeout_seconds=reading["timeout_seconds"])).rights
-    return rights
-
-
-async def places_of(
-    client: AsyncClient, name: str, rights: Sequence[Right], reading: Reading
-) -> list[list[object]]:
-    """Returns what a user may read: [path, True] or [prefix, False]."""
-    places = [  # a path has True, a prefix False, and a single key None
-        (right.key, right.scope == TREE or (False if right.range_end else None))
-        for right in await _rights_of(client, name, rights, reading)
-        if right.allows & READS
-    ]
-    return [[text_of(key), is_path] for key, is_path in dict.fromkeys(places)]
 
 
 async def _nameless(reader: PastReader, path: bytes, revision: int) -> list[list[object]]:
@@ -249,14 +183,11 @@ async def shown_record(reader: PastReader, record: KeyValue, *, is_whole: bool) 
 
 
 class _Store:
-    def __init__(
-        self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right]
-    ) -> None:
+    def __init__(self, client: AsyncClient, observer: ObserverView, rights: OwnRights) -> None:
         self._client = client
         self._observer = observer
-        self._user = user
         self._rights = rights
-        self._locks = LockQueues(client)
+        self._locks = LockQueues(client, rights)
         self._moments: dict[int, Moment | None] = {}  # by the revision since which a lock is held
 
     # -- keys ------------------------------------------------------------------------------------------
@@ -275,7 +206,7 @@ class _Store:
                 _count_pathless(reader, revision) if is_first and not path else _nothing(),
             )
         except PermissionDenied as error:
-            places = [] if path else await places_of(self._client, self._user, self._rights, reading)
+            places = [] if path else await self._rights.places(reading)
             if not places:
                 raise
             return {"items": [], "more": False, "places": places, "refusal": str(error)}
@@ -296,12 +227,12 @@ class _Store:
         return found if pathless is None else {**found, "pathless": pathless}
 
     async def pathless(self, asked: Question, reading: Reading) -> Found:
-        """The keys that no path leads to, after the key `after`."""
+        """The keys that no path leads to, after the key `after`, or from the key `from` on."""
         after, keys, more = asked.key("after"), list[str](), False
         reader = PastReader(self._client, reading)
         revision = await reader.revision(asked.key("at"), b"", "prefix")
         for first, end in PATHLESS:
-            start = max(first, after + b"\0") if after else first
+            start = max(first, after + b"\0" if after else asked.key("from"))
             if start < end or end == b"\0":
                 page = await reader.range(
                     key_range(start, end), limit=PAGE, revision=revision, keys_only=True
@@ -327,14 +258,20 @@ class _Store:
         search = partial(
             keys_containing, reader, asked.key("name"), after=asked.key("after"), revision=revision, most=PAGE
         )
+        gap = None
         try:
             keys, go_on_after = await search([ALL_KEYS])
         except PermissionDenied:
-            spans = [*readable_spans(await _rights_of(self._client, self._user, self._rights, reading))]
-            if not spans:
+            if not (spans := [*readable_spans(await self._rights.read(reading))]):
                 raise
             keys, go_on_after = await search(spans)
-        return {"keys": [*map(text_of, keys)], "more": bool(go_on_after), "go_on_after": text_of(go_on_after)}
+            gap = gaps.rights("only the keys that you may read were searched")
+        found = {
+            "keys": [*map(text_of, keys)],
+            "more": bool(go_on_after),
+            "go_on_after": text_of(go_on_after),
+        }
+        return found | {"gaps": [gap]}
 
     async def value(self, asked: Question, reading: Reading) -> Found:
         """A key as it is, or as it was at `revision`. A long value is cut, unless `whole` is 1."""
@@ -353,7 +290,17 @@ class _Store:
         if not page.items:
             return {"record": None, "below": below}
         shown = await shown_record(reader, page.items[0], is_whole=bool(asked.number("whole")))
+        if (lease := page.items[0].lease) and not revision:
+            return {"record": shown, "below": below, **await self._time_left(lease, reading)}
         return {"record": shown, "below": below}
+
+    async def _time_left(self, lease: int, reading: Reading) -> Found:
+        """Asks first whether the user may see the lease: a refusal would be a line in the audit log."""
+        is_own = (await self._owners([lease], reading)).get(lease) == self._rights.user
+        if not (is_own or await self._rights.operates(reading)):
+            return {"gaps": [gaps.rights("the time left on another user's lease needs the right “operate”")]}
+        info = await self._client.lease_info(lease, **reading)
+        return {"remaining": _remaining(info.remaining_seconds, reading)}
 
     async def history(self, asked: Question, reading: Reading) -> Found:
         """Returns the key's versions at `revision` and before. With `search` 1, the key did not exist at
@@ -381,15 +328,18 @@ class _Store:
         some = ids[first : first + PAGE_LEASES]
         seen = await read_leases(self._client, some, FEW_KEYS, reading)
         owners = await self._owners(some, reading)
-        leases = [_lease(lease, SHOWN_KEYS, owners) for lease in seen]
+        leases = [_lease(lease, SHOWN_KEYS, owners, reading) for lease in seen]
         last = str(some[-1]) if first + PAGE_LEASES < len(ids) else ""
-        return {"leases": leases, "count": len(ids), "more_after": last}
+        return {"leases": leases, "count": len(ids), "more_after": last, "gaps": [_hidden_keys(seen)]}
 
     async def keys_of_lease(self, asked: Question, reading: Reading) -> Found:
         """The lease with this `id`, and all of its keys."""
         seen = await read_leases(self._client, [asked.number("id")], MAX_KEYS, reading)
         owners = await self._owners([lease.id for lease in seen], reading)
-        return {"lease": _lease(seen[0], MAX_KEYS, owners) if seen else None}
+        if not seen:
+            return {"lease": None}
+        lease = _lease(seen[0], MAX_KEYS, owners, reading) | {"digest": seen[0].digest}
+        return {"lease": lease, "gaps": [_hidden_keys(seen)]}
 
     async def _owners(self, ids: Sequence[int], reading: Reading) -> dict[int, str]:
         return await self._client.lease_owners(ids, **reading) if ids else {}
@@ -397,15 +347,12 @@ class _Store:
     async def locks(self, asked: Question, reading: Reading) -> Found:
         """All locks and elections, or the one with this `name`."""
         name = asked.key("name").rstrip(b"/")
-        names, is_all = ([name], True) if name else await self._locks.find(reading)
-        queues, unread = await self._locks.read_some(names, PAGE, reading)
+        names, lacking = ([name], []) if name else await self._locks.find(reading)
+        queues, unread = await self._locks.read_some(names, PAGE, reading, is_named=bool(name))
         shown = [each for queue in queues for each in queue.contenders[: None if name else 1]]
         owners = await self._owners([each.lease for each in shown], reading)
-        return {
-            "locks": await asyncio.gather(*(self._lock(each, owners, reading) for each in queues)),
-            "count": len(queues) + unread,
-            "is_all": is_all and not unread,
-        }
+        locks = await asyncio.gather(*(self._lock(each, owners, reading) for each in queues))
+        return {"locks": locks, "gaps": [*lacking, *unread]}
 
     async def _lock(self, queue: Queue, owners: dict[int, str], reading: Reading) -> Found:
         since = await self._moment(queue.held_since, reading) if queue.held_since else None
@@ -414,6 +361,7 @@ class _Store:
         return {
             "name": text_of(queue.name),
             "count": queue.size,
+            "holders": queue.holders,
             "since": since,
             "since_revision": queue.held_since,
             "contenders": [
@@ -441,7 +389,17 @@ class _Store:
         await self._observer.attend()
         now = time.time()
         nodes = sorted(self._observer.nodes, key=lambda each: (each.name, each.endpoint))
-        return {"at": now, "nodes": [_watch_figures(node, now) for node in nodes]}
+        return {
+            "at": now,
+            "nodes": [_watch_figures(node, now) for node in nodes],
+            "gaps": [silence_of(nodes)],
+        }
+
+
+def silence_of(nodes: Sequence[SeenNode]) -> gaps.Gap | None:
+    """Returns the gap of an answer to which each node adds its own figures."""
+    silent = sorted(node.name or node.endpoint for node in nodes if not is_heard(node, time.time()))
+    return gaps.cut(f"the figures of silent nodes are missing: {', '.join(silent)}") if silent else None
 
 
 def _watch_figures(node: SeenNode, now: float) -> Found:
@@ -457,11 +415,22 @@ def _watch_figures(node: SeenNode, now: float) -> Found:
     }
 
 
-def _lease(lease: SeenLease, most_keys: int, owners: dict[int, str]) -> Found:
+def _remaining(seconds: int | None, reading: Reading) -> int | None:
+    """Only a leader knows when a lease ends."""
+    return None if reading["consistency"] == "local" else seconds
+
+
+def _hidden_keys(leases: Sequence[SeenLease]) -> gaps.Gap | None:
+    if not any(lease.is_hidden for lease in leases):
+        return None
+    return gaps.rights("the keys of a lease are named only if you have the right to read all of them")
+
+
+def _lease(lease: SeenLease, most_keys: int, owners: dict[int, str], reading: Reading) -> Found:
     return {
         "id": str(lease.id),
         "owner": owners.get(lease.id),
-        "remaining": lease.remaining_seconds,
+        "remaining": _remaining(lease.remaining_seconds, reading),
         "ttl": lease.ttl_seconds,
         "count": lease.key_count,
         "keys": None if lease.keys is None else [text_of(key) for key in lease.keys[:most_keys]],

@@ -18,6 +18,7 @@ from kvstore.http.editing import editing_actions
 from kvstore.http.jobs import jobs_routes
 from kvstore.http.operating import operating_actions, users_routes
 from kvstore.http.plans import plan_actions
+from kvstore.http.queues import Queues
 from kvstore.http.store_as_json import ObserverView, store_routes
 from kvstore.http.usage_as_json import usage_routes
 
@@ -32,16 +33,20 @@ class Visitor:
         self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right] = ()
     ) -> None:
         self.rights = rights
+        queues = Queues(client)
         routes = [
             *store_routes(client, observer, user=user, rights=rights),
             *changes_routes(client, user=user, rights=rights),
             *download_routes(client),
             *jobs_routes(client),
-            *usage_routes(client, observer),
+            *queues.routes(),
+            *usage_routes(client, observer, user=user, rights=rights),
             *users_routes(client, user, rights),
         ]
         self.reads: dict[str, Callable[[Request], Awaitable[Response]]] = {
             each.path: each.endpoint for each in routes
         }
-        actions = editing_actions(client) | plan_actions(client) | operating_actions(client)
+        actions = (
+            editing_actions(client) | plan_actions(client) | operating_actions(client) | queues.actions()
+        )
         self.actions: dict[str, Action] = {f"/api/{path}": action for path, action in actions.items()}

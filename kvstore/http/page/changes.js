@@ -1,12 +1,13 @@
 /* The part "Changes": who changed a path, when and why. #changes/app shows one path, ?deleted=1 its deleted keys,
  * and ?user=ann the changes of one author. Only with ?all=1 does it show the routine of jobs and leases. */
 
-import { make, table, update } from "./elements.js";
+import { make, table } from "./elements.js";
 import { count, dated } from "./format.js";
 import { when, who } from "./moments.js";
-import { refusal, stale } from "./notices.js";
+import { gapsView, refusal } from "./notices.js";
+import { keepShown } from "./part.js";
 import { revertButton, undoButton } from "./plans.js";
-import { ask, askEach } from "./server.js";
+import { ask } from "./server.js";
 import { may, onlyThese, pathOfPlace } from "./session.js";
 import { addressOf, keyText, nameText, parseAddress, query, searchAddress } from "./text.js";
 
@@ -19,7 +20,7 @@ export function show(element, argument) {
   hide();
   const { key: path, parameters: { deleted, user, all } } = parseAddress(argument);
   const filter = { deleted, user, all };
-  const own = { path, filter, list: make("div", {}), answer: null };
+  const own = { path, filter, list: make("div", {}), earlier: [], error: null };
   const field = (name, value, placeholder) =>
     make("input", { name, value, placeholder, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const [input, author] = [field("path", path, "/"), field("author", user, "A user or a client")];
@@ -42,9 +43,9 @@ export function show(element, argument) {
 
 export function refresh() {
   const own = shown;
-  const fail = (error) => update(own.list, refusal(error));
   own.asking?.stop();
-  own.asking = askEach(PERIOD_MS, () => question(own), (answer) => render(own, answer), fail);
+  Object.assign(own, { earlier: [], error: null });
+  own.asking = keepShown(own.list, { periodMs: PERIOD_MS, path: () => question(own), view: (answer) => view(own, answer) });
 }
 
 function question({ path, filter: { deleted, user, all } }, until) {
@@ -61,16 +62,24 @@ function address(path, filter) {
 }
 
 /** From here on the list stands still, so that nothing moves under the reader. */
-async function readEarlier(own) {
-  const { entries, hidden, go_on_at: until } = own.answer;
+async function readEarlier(own, until) {
   own.asking.stop();
-  const earlier = await ask(question(own, until)).catch((error) => ({ error }));
-  if (earlier.error) render(own, own.answer, earlier.error);
-  else render(own, { ...earlier, entries: [...entries, ...earlier.entries], hidden: hidden + earlier.hidden });
+  const { earlier } = own;
+  const known = earlier.length;
+  try {
+    const answer = await ask(question(own, until));
+    if (earlier.length === known) earlier.push(answer); // unless a second click was faster
+    own.error = null;
+  } catch (error) {
+    own.error = error;
+  }
+  own.asking.redraw();
 }
 
-function render(own, answer, error) {
-  own.answer = answer;
+function view(own, newest) {
+  const { earlier, error } = own;
+  const join = (all, page) => ({ ...page, entries: [...all.entries, ...page.entries], hidden: all.hidden + page.hidden });
+  const answer = earlier.reduce(join, newest);
   const { entries, go_on_at, places } = answer;
   const { deleted, user, all } = own.filter;
   const mayBeNewest = !deleted && !user && !answer.hidden;
@@ -80,20 +89,23 @@ function render(own, answer, error) {
     const href = path !== null ? address(path, own.filter) : isPath === null ? addressOf(key) : searchAddress(key);
     return make("li", {}, make("a", { href }, keyText(key)));
   };
-  if (places) {
-    update(own.list, make("p", {}, onlyThese()), make("ul", { class: "names" }, places.map(place)));
-    return;
-  }
-  const columns = may.writeSomewhere() ? [...COLUMNS, ["Take back"]] : COLUMNS;
-  update(own.list,
-    stale(answer),
+  if (places) return [make("p", {}, onlyThese()), make("ul", { class: "names" }, places.map(place))];
+  return [
     (answer.hidden > 0 || Boolean(all)) && routineView(own, answer.hidden),
-    entries.length ? table("Changes", columns, entries.map((entry, at) => row(own.path, entry, !at && mayBeNewest))) : make("p", {}, none),
+    entries.length ? changesTable(own.path, entries, mayBeNewest) : make("p", {}, none),
+    gapsView(...earlier),
     error && refusal(error),
-    go_on_at > 0 && make("p", {}, make("button", { type: "button", onclick: () => readEarlier(own) }, "Earlier revisions")),
+    go_on_at > 0 && make("p", {}, make("button", { type: "button", onclick: () => readEarlier(own, go_on_at) }, "Earlier revisions")),
     make("p", { class: "quiet" }, reach(answer)),
     !own.path && make("p", { class: "quiet" }, "This list leaves out keys without a first slash. To see their changes, run ",
-      make("code", {}, "assent log --prefix ''"), "."));
+      make("code", {}, "assent log --prefix ''"), "."),
+  ];
+}
+
+/** With `beginsWithNewest`, the first entry is the present of the path, to which nothing can be reverted. */
+export function changesTable(path, entries, beginsWithNewest) {
+  const columns = may.writeSomewhere() ? [...COLUMNS, ["Take back"]] : COLUMNS;
+  return table("Changes", columns, entries.map((entry, at) => row(path, entry, !at && beginsWithNewest)));
 }
 
 function routineView({ path, filter }, hidden) {

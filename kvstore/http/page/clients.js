@@ -1,9 +1,9 @@
 /* The part "Clients": what each user and each client does, the busiest paths, and the limits of users. */
 
-import { command, make, table, update } from "./elements.js";
+import { command, make, table } from "./elements.js";
 import { bytes, count } from "./format.js";
-import { refusal } from "./notices.js";
-import { askEach } from "./server.js";
+import { nothing } from "./notices.js";
+import { part } from "./part.js";
 import { keyText, nameText, searchAddress, userText } from "./text.js";
 
 const PERIOD_MS = 2000;
@@ -14,20 +14,15 @@ const USER_COLUMNS = [["User"], ...LOAD_COLUMNS, ...numbers("Leases", "Connectio
 const CLIENT_COLUMNS = [["Client", "keys"], ["User"], ["Address"], ["Node"], ...LOAD_COLUMNS];
 const PATH_COLUMNS = [["Path", "keys"], ...numbers("Reads a second", "Writes a second")];
 const LIMIT_COLUMNS = [["User"], ...numbers("Requests per second", "Bytes per second", "Leases", "Watches")];
-let asking;
 
-export function show(element) {
-  asking?.stop();
-  asking = askEach(PERIOD_MS, () => "api/clients",
-    (answer) => update(element, users(answer), paths(answer), clients(answer), limits(answer)),
-    (error) => update(element, make("h2", {}, "Clients"), refusal(error)));
-}
+export const { show, hide } = part(() => ({
+  periodMs: PERIOD_MS,
+  path: () => "api/clients",
+  head: () => make("h2", {}, "Clients"),
+  view: (answer) => [users(answer), paths(answer), clients(answer), limits(answer)],
+}));
 
-export function hide() {
-  asking.stop();
-}
-
-const section = (title, ...content) => make("section", { "data-key": title }, make("h2", {}, title), content);
+const section = (title, ...content) => make("section", { "data-key": title }, make("h3", {}, title), content);
 const rate = (value) => (value > 0 && value < 9.95 ? value.toFixed(1) : count(value));
 
 function load({ reads, writes, refused, received_bytes, sent_bytes, waiting, watches }) {
@@ -37,36 +32,29 @@ function load({ reads, writes, refused, received_bytes, sent_bytes, waiting, wat
   ];
 }
 
-/** Says which nodes are missing from a sum, once for each reason. */
-function gaps(lacking) {
-  const names = new Map();
-  for (const [node, reason] of Object.entries(lacking)) names.set(reason, [...(names.get(reason) ?? []), node]);
-  return [...names].map(([reason, nodes]) => refusal({ message: `Without ${nodes.join(", ")}: ${reason}` }));
-}
-
-function users({ users: all, lacking }) {
+function users({ users: all }) {
   const row = (each) => ({
     key: each.user,
     cells: [userText(each.user), ...load(each), count(each.leases), count(each.connections)],
   });
-  return section("Users", gaps(lacking), all.length > 0 && [
+  return all.length > 0 && section("Users", [
     table("Users", USER_COLUMNS, all.map(row)),
     make("p", { class: "quiet" }, "Rates are those of the last five seconds, at all nodes together."),
   ]);
 }
 
-function paths({ paths: all, paths_lacking: lacking }) {
+function paths(answer) {
+  const { paths: all } = answer;
   const row = ({ path, reads, writes }) => ({
     key: path,
     cells: [make("a", { href: searchAddress(path) }, keyText(path)), rate(reads), rate(writes)],
   });
-  const notes = gaps(lacking);
-  return section("Busiest paths", notes, all.length
+  return section("Busiest paths", all.length
     ? [table("Busiest paths", PATH_COLUMNS, all.map(row)), make("p", { class: "quiet" }, "Estimated from samples.")]
-    : !notes.length && make("p", {}, "No path is busy."));
+    : nothing(answer, "No path is busy."));
 }
 
-function clients({ clients: some, count: total }) {
+function clients({ clients: some }) {
   if (!some.length) return null;
   const row = (each) => ({
     key: `${each.node} ${each.address} ${each.user}`,
@@ -83,13 +71,12 @@ function clients({ clients: some, count: total }) {
   });
   return section("Clients",
     table("Clients", CLIENT_COLUMNS, some.map(row)),
-    make("p", { class: "quiet" },
-      total > some.length && `These are the ${count(some.length)} busiest of ${count(total)}. `,
-      "A client says its name, host and process itself. The node sees its user and address."));
+    make("p", { class: "quiet" }, "A client says its name, host and process itself. The node sees its user and address."));
 }
 
-function limits({ limits: all }) {
-  if (all.error) return section("Limits", refusal({ message: all.error }));
+function limits(answer) {
+  const { limits: all } = answer;
+  if (!all) return null;
   const limit = (value, written = count) => (value ? written(value) : "–");
   const row = ({ user, requests_per_second: requests, bytes_per_second: size, leases, watches }) => ({
     key: user,
@@ -97,5 +84,5 @@ function limits({ limits: all }) {
   });
   return section("Limits", all.length
     ? table("Limits", LIMIT_COLUMNS, all.map(row))
-    : [make("p", {}, "No user has a limit. This command sets one:"), command("assent user limit NAME --requests-per-second 1000")]);
+    : [nothing(answer, "No user has a limit. This command sets one:"), !answer.gaps && command("assent user limit NAME --requests-per-second 1000")]);
 }

@@ -2,7 +2,7 @@
 
 import { command, make, table, update } from "./elements.js";
 import { bars, curves, decadeScale, linearScale, timeAt, times } from "./curves.js";
-import { bytes, clock, count, duration, latency, share } from "./format.js";
+import { bytes, clock, count, duration, known, latency, share } from "./format.js";
 import { follow, showSeconds } from "./overview.js";
 import { session } from "./session.js";
 
@@ -75,9 +75,6 @@ const NODE_COLUMNS = [
 const OFF_DUTY = ["silent", "fenced", "waiting"];
 /** What is too much, and how it is written. Times are those of the alert rules. */
 const LIMITS = { answer_seconds: [0.15, latency], lost_share: [0.01, share], sync_seconds: [0.5, latency] };
-
-/** What nobody knows is a dash. */
-const known = (value, written) => (value === null || value === undefined ? "–" : written(value));
 
 function nodes() {
   return section("Nodes", table("Nodes", NODE_COLUMNS, overview.nodes.map((node) => ({

@@ -88,7 +88,7 @@ export class Dialog {
     try {
       await run();
     } catch (error) {
-      this.#mayBeSaved ||= error.message.includes("may have been made");
+      this.#mayBeSaved ||= Boolean(error.mayBeMade);
       const ended = { message: "your session had ended, so nothing was changed. You can try again now" };
       update(this.#trouble, refusal(error.reason === "login" ? ended : error));
     }

@@ -47,9 +47,14 @@ function byFrequency(ends) {
   return [...counts.keys()].sort((one, other) => counts.get(other) - counts.get(one));
 }
 
+/** The names of the line ends in a value, the most frequent first. */
+export function endsOf(value) {
+  return byFrequency(value.match(ENDS) ?? []).map((end) => NAMES[end]);
+}
+
 /** Says what a value has that a textarea does not show. Empty if there is nothing. */
 export function unseenParts(value) {
-  const ends = byFrequency(value.match(ENDS) ?? []).map((end) => NAMES[end]);
+  const ends = endsOf(value);
   return [
     ends.length > 1 && `Each line keeps its end. New lines end with ${ends[0]}.`,
     ends.length === 1 && ends[0] !== "LF" && `Lines end with ${ends[0]}, new ones too.`,

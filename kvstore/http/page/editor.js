@@ -6,8 +6,9 @@ import { make } from "./elements.js";
 import { bytes, count } from "./format.js";
 import { byAuthor, when } from "./moments.js";
 import { undoButton } from "./plans.js";
+import { doubtAbout, question } from "./review.js";
 import { ask } from "./server.js";
-import { may, send } from "./session.js";
+import { consult, may, send } from "./session.js";
 import { addressOf, bytesOf, isText, keyText, nameText, query } from "./text.js";
 import { ValueField } from "./value_field.js";
 import { differenceView, valueView } from "./values.js";
@@ -15,10 +16,12 @@ import { differenceView, valueView } from "./values.js";
 const LOCK = "this key belongs to a lock, so it cannot be changed here";
 // A request has at most 1.5 MiB. That of an edit names its key twice, and has a message.
 const MAX_BYTES = 1_572_864 - 512;
+const TTL_GONE = "The TTL of this key is gone. If you save the key now, it stays for ever.";
 const MAX_BEFORE = 100_000; // characters of a former value that is sent only to tell the format
 
-export function editKey(key) {
-  const edit = new Edit();
+/** `lease` is that of the version on the page, which may be gone by now. */
+export function editKey(key, lease) {
+  const edit = new Edit(lease);
   edit.dialog.load(["Edit ", keyText(key)], async () => edit.begin(key, await wholeRecord(key)));
 }
 
@@ -77,6 +80,15 @@ class Edit {
   #base = null; // the record that the edit replaces; null: the key does not exist
   #field = null;
   #message = messageField();
+  #hadLease; // some version that the user has seen would have ended by itself
+
+  constructor(lease) {
+    this.#hadLease = Boolean(lease);
+  }
+
+  #losesLease(base) {
+    return this.#hadLease && !base?.lease;
+  }
 
   begin(key, record) {
     this.#key = key;
@@ -93,6 +105,11 @@ class Edit {
       spellcheck: "false",
     });
     input.setSelectionRange(beginning.length, beginning.length);
+    // A first slash begins a whole path, which takes the place of the proposed beginning.
+    const replace = ({ data }) => {
+      if (!fixed && data?.startsWith("/") && input.selectionStart === beginning.length) input.value = "";
+    };
+    input.addEventListener("beforeinput", replace, { once: true });
     this.#name = { fixed, input };
     this.begin("", null);
   }
@@ -100,6 +117,7 @@ class Edit {
   /** After a conflict, the other version stands below the field. */
   #type(theirs = null) {
     const name = this.#name;
+    this.#hadLease ||= Boolean(this.#base?.lease);
     this.dialog.step({
       title: name ? "New key" : ["Edit ", keyText(this.#key)],
       content: [
@@ -124,16 +142,19 @@ class Edit {
     const most = MAX_BYTES - 2 * bytesOf(key).length;
     if (length > most) throw new Error(`the value has ${count(length)} bytes, and can have at most ${count(most)} here`);
     const before = base && base.value.length <= MAX_BEFORE ? base.value : null;
-    const checked = isText(value) || length <= MAX_BEFORE ? await send("api/keys/check", { key, value, before }) : {};
+    const checked = isText(value) || length <= MAX_BEFORE ? await consult("api/keys/check", { key, value, before }) : {};
     const [messageLabel, message] = this.#message;
     const size = bytes(length);
+    const doubt = this.#name && doubtAbout(key);
     this.dialog.step({
       title: [base ? "Save " : "Create ", keyText(key)],
       content: [
         checked.warning && warning(`This is not valid ${checked.format.toUpperCase()}: `, nameText(checked.warning)),
         differenceView(base?.value ?? null, value, { isExact: true }),
         make("p", { class: "quiet" }, base ? `${size} will replace the ${bytes(base.size)} of revision ${base.revision}.` : `The value has ${size}.`),
+        doubt && question(doubt, "Use this name all the same"),
         leaseGuard(base, "Change"),
+        this.#losesLease(base) && question(TTL_GONE, "Save it without a TTL"),
         messageLabel,
       ],
       action: checked.warning ? "Save all the same" : "Save",
@@ -171,6 +192,7 @@ class Edit {
       title: [keyText(this.#key), ` ${what}`],
       content: [
         warning("Nothing was saved. ", theirs && lastChange(theirs)),
+        this.#losesLease(theirs) && warning(TTL_GONE),
         make("div", { class: "versions" },
           version("Their version", theirs ? valueView(theirs.value, "Their version") : make("p", {}, "The key is deleted.")),
           version("Your version", valueView(value, "Your version"))),
@@ -210,9 +232,6 @@ function leaseWords({ lease }) {
   return `This key ends with lease ${lease}. The program that holds the lease may rely on the key, or write it again.`;
 }
 
-/** The form cannot be sent until its box is ticked. */
 function leaseGuard(record, verb) {
-  return record?.lease && make("div", { class: "refusal" },
-    make("p", {}, leaseWords(record)),
-    make("label", { class: "tick" }, make("input", { type: "checkbox", required: true }), `${verb} it all the same`));
+  return Boolean(record?.lease) && question(leaseWords(record), `${verb} it all the same`);
 }

@@ -87,12 +87,14 @@ function change(old, fresh) {
   update(old, ...fresh.childNodes);
 }
 
-/** A table. A column is [heading, class]; a row is {key, cells, level}. The first cell names the row. */
+/** A table. A column is [heading, class]; a row is {key, cells, level}. The first cell names the row.
+ *
+ * On a phone each row wraps, and each cell has the heading of its column before it. */
 export function table(caption, columns, rows) {
   const cell = (content, at) =>
     at === 0
       ? make("th", { scope: "row", class: columns[at][1] }, content)
-      : make("td", { class: columns[at][1] }, content);
+      : make("td", { class: columns[at][1], "data-label": columns[at][0] }, content);
   return make("div", { class: "scroll", role: "region", "aria-label": caption, tabindex: "0" },
     make("table", {},
       make("caption", { class: "unseen" }, caption),

@@ -1,6 +1,7 @@
 /* Numbers, sizes and times as people read them. */
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+const TIME_UNITS = [[86_400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
 
 /** 1234 → "1 234" */
 export function count(number) {
@@ -28,13 +29,23 @@ export function share(part) {
   return `${Number((part * 100).toPrecision(2))}\u00a0%`;
 }
 
-/** 200 → "3 min": how long something lasts */
+/** 7080 → "1 h 58 min": how long something lasts, in its two largest units */
 export function duration(seconds) {
-  if (seconds < 1) return "under 1\u00a0s";
-  if (seconds < 60) return `${Math.floor(seconds)}\u00a0s`;
-  if (seconds < 3600) return `${Math.floor(seconds / 60)}\u00a0min`;
-  if (seconds < 48 * 3600) return `${Math.floor(seconds / 3600)}\u00a0h`;
-  return `${Math.floor(seconds / 86400)}\u00a0days`;
+  const at = TIME_UNITS.findIndex(([size]) => seconds >= size);
+  if (at < 0) return "under 1\u00a0s";
+  const [[size, unit], [smaller, smallerUnit] = [1, ""]] = TIME_UNITS.slice(at);
+  const rest = Math.floor((seconds % size) / smaller);
+  return `${Math.floor(seconds / size)}\u00a0${unit}${rest ? ` ${rest}\u00a0${smallerUnit}` : ""}`;
+}
+
+/** What nobody knows is a dash. */
+export function known(value, written) {
+  return value === null || value === undefined ? "–" : written(value);
+}
+
+/** 1 → "1 key" */
+export function keyCount(number) {
+  return number === 1 ? "1 key" : `${count(number)} keys`;
 }
 
 /** The time of day of a Unix time, in the reader's time zone: "14:02:11" */

@@ -1,16 +1,15 @@
 /* The part "Jobs": the last and the next run of each schedule below /jobs. #jobs/PATH looks below another path. */
 
 import { confirmFirst } from "./dialog.js";
-import { button, make, table, update } from "./elements.js";
+import { button, make, table } from "./elements.js";
 import { count, dated, duration, latency } from "./format.js";
 import { when } from "./moments.js";
-import { refusal } from "./notices.js";
-import { askEach } from "./server.js";
+import { nothing } from "./notices.js";
+import { part, pathLinks } from "./part.js";
 import { may, send } from "./session.js";
-import { keyText, nameText, parseAddress, query } from "./text.js";
+import { keyText, nameText, query } from "./text.js";
 
 const PERIOD_MS = 2000;
-const OLD_SECONDS = 10;
 const COLUMNS = [
   ["Name", "keys"], ["Next run"], ["Schedule"], ["Last run"], ["Outcome", "keys"], ["Took", "number"], ["Worker"],
 ];
@@ -20,26 +19,21 @@ const ACTIONS = {
   resume: ["Resume", "The job runs by its schedule again.", " runs by its schedule again."],
   run: ["Run now", "One worker runs the job once, apart from its schedule.", " will run as soon as a worker takes it."],
 };
-let asking;
 
-export function show(element, argument) {
-  asking?.stop();
-  const { key: path } = parseAddress(argument);
-  asking = askEach(PERIOD_MS, () => `api/jobs${query({ path })}`,
-    (answer) => update(element, make("h2", {}, "Jobs below ", keyText(answer.path)), jobs(answer)),
-    (error) => update(element, make("h2", {}, "Jobs"), refusal(error)));
-}
-
-export function hide() {
-  asking.stop();
-}
+export const { show, hide } = part(({ key: path }) => ({
+  periodMs: PERIOD_MS,
+  path: () => `api/jobs${query({ path })}`,
+  head: () => [make("h2", {}, "Jobs below ", keyText(path || "/jobs")), pathLinks("jobs", path || "/jobs")],
+  view: jobs,
+}));
 
 const code = (text) => make("code", {}, text);
 const unixTime = (text) => Date.parse(text) / 1000;
 
-function jobs({ jobs: shown, count: total, age_seconds }) {
-  if (!total) {
-    return make("p", {},
+function jobs(answer) {
+  const { jobs: shown } = answer;
+  if (!shown.length) {
+    return nothing(answer,
       "There is no job here. ", code("assent cron"), " and the recipe ", code("Schedule"), " make them. ",
       "An address that ends like ", code("#jobs/app/jobs"), " shows the jobs below another path.");
   }
@@ -47,8 +41,6 @@ function jobs({ jobs: shown, count: total, age_seconds }) {
   return [
     table("Jobs", hasActions ? [...COLUMNS, ["Actions"]] : COLUMNS, shown.map((job) => row(job, hasActions))),
     make("p", { class: "quiet" },
-      total > shown.length && `These are ${count(shown.length)} of ${count(total)} jobs, overdue and failed ones first. `,
-      age_seconds > OLD_SECONDS && `They were read ${duration(age_seconds)} ago. `,
       "Times are in your browser’s zone. The command ", code("assent jobs"), " pauses a job, runs it now, or removes it."),
   ];
 }

@@ -1,12 +1,14 @@
 /* One key: its value, now or at a revision, what that revision changed, and its history. */
 
+import { changesTable } from "./changes.js";
 import { createKey, deleteKey, editKey } from "./editor.js";
 import { button, make, table, update } from "./elements.js";
-import { bytes, count } from "./format.js";
+import { bytes, count, duration, keyCount, known } from "./format.js";
 import { when, who } from "./moments.js";
-import { refusal, stale } from "./notices.js";
+import { refusal } from "./notices.js";
+import { keepShown } from "./part.js";
 import { deletePath, revertButton, undoButton } from "./plans.js";
-import { ask, askEach } from "./server.js";
+import { ask } from "./server.js";
 import { may } from "./session.js";
 import { addressOf, keyText, nameText, query, searchAddress } from "./text.js";
 import { differenceView, formsOf } from "./values.js";
@@ -29,6 +31,8 @@ export class KeyView {
   #isPast = false; // the answer is about a revision that the reader chose
   #base = { of: "", record: null }; // what the value is compared with, and for which address
   #history = { newest: -1, versions: [], then: "", go_on_at: 0 };
+  #folderChanges = []; // of a path that has no keys any more
+  #isComparisonDue = false; // the reader has asked for it, and has not been led to it yet
 
   constructor(element) {
     this.#element = element;
@@ -39,6 +43,7 @@ export class KeyView {
       this.hide();
       this.#key = key;
     }
+    this.#isComparisonDue = against !== "" && (against !== this.#against || revision !== this.#revision);
     this.#revision = revision;
     this.#against = against;
     this.#at = at;
@@ -46,8 +51,13 @@ export class KeyView {
     if (this.#asking) {
       this.#asking.now();
     } else {
-      const fail = (error) => update(this.#element, this.#heading(), refusal(error));
-      this.#asking = askEach(PERIOD_MS, () => this.#path(), (answer) => this.#take(answer), fail);
+      this.#asking = keepShown(this.#element, {
+        periodMs: PERIOD_MS,
+        path: () => this.#path(),
+        head: () => this.#heading(),
+        onAnswer: (answer) => this.#take(answer),
+        view: () => this.#view(),
+      });
     }
   }
 
@@ -58,6 +68,8 @@ export class KeyView {
     this.#answer = null;
     this.#base = { of: "", record: null };
     this.#history = { newest: -1, versions: [], then: "", go_on_at: 0 };
+    this.#folderChanges = [];
+    this.#against = "";
     this.#isWhole = false;
     update(this.#element);
   }
@@ -80,7 +92,6 @@ export class KeyView {
     const key = this.#key;
     this.#answer = answer;
     this.#isPast = this.#revision !== "" || this.#at !== "";
-    this.#render();
     if (answer.is_hidden) return;
     const newest = answer.record?.revision ?? 0;
     const isNew = !this.#isPast && newest !== this.#history.newest;
@@ -88,6 +99,7 @@ export class KeyView {
     if (isNew) await this.#readHistory({}, newest);
     else if (isFirst) await this.#readHistory({}, 0);
     if ((isNew || isFirst) && key === this.#key && (answer.record || !answer.below)) await this.#findDeletion();
+    if (key === this.#key) await this.#readFolder(isNew || isFirst);
     if (key === this.#key) await this.#readBase();
   }
 
@@ -98,6 +110,21 @@ export class KeyView {
     await this.#readHistory({ revision: go_on_at, search: 1 });
   }
 
+  /** A deleted folder has no versions of its own: its history is that of the keys below it. */
+  async #readFolder(isDue) {
+    const key = this.#key;
+    const isGone = this.#isEmpty() && isPath(key) && may.readPath(key);
+    if (isGone && this.#folderChanges.length && !isDue) return;
+    const answer = isGone && await ask(`api/changes${query({ path: key })}`).catch(() => null); // the link to them stays
+    if (key !== this.#key) return;
+    this.#folderChanges = answer?.entries ?? [];
+    this.#render();
+  }
+
+  #isEmpty() {
+    return !this.#isPast && this.#answer?.record === null && !this.#answer.below && !this.#history.versions.length;
+  }
+
   /** Reads more of the history. With `newest`, reads it anew, because the key has changed. */
   async #readHistory(place, newest = this.#history.newest) {
     const key = this.#key;
@@ -105,7 +132,7 @@ export class KeyView {
     const past = await ask(`api/keys/history${query({ key, ...place })}`)
       .catch((error) => ({ versions: [], then: error.message, newest: -1 })); // so that it is read again
     if (key !== this.#key) return;
-    this.#history = { newest, ...past, versions: [...former, ...past.versions] };
+    this.#history = { newest: past.gaps ? -1 : newest, ...past, versions: [...former, ...past.versions] };
     this.#render();
   }
 
@@ -118,19 +145,25 @@ export class KeyView {
   /** Reads what the value is compared with. It is read again while it is shown, because a purge may end it. */
   async #readBase() {
     const path = this.#basePath();
-    if (path === this.#base.of && !this.#base.record) return;
-    const answer = path ? await ask(path).catch(() => null) : null; // it may be compacted
+    if (path === this.#base.of && !this.#base.record && !this.#base.error) return;
+    const answer = path ? await ask(path).catch((error) => ({ error })) : null;
     if (path !== this.#basePath()) return;
-    this.#base = { of: path, record: answer?.record };
+    this.#base = { of: path, record: answer?.record, error: this.#against && answer.error }; // the version before may be compacted
     this.#render();
   }
 
   #render() {
-    if (!this.#answer) return;
+    this.#asking.redraw();
+    const comparison = this.#isComparisonDue && this.#element.querySelector("[data-key=difference]");
+    if (!comparison || this.#base.of !== this.#basePath()) return;
+    this.#isComparisonDue = false;
+    comparison.focus({ preventScroll: true });
+    comparison.scrollIntoView({ block: "nearest" });
+  }
+
+  #view() {
     const { record, below } = this.#answer;
-    update(this.#element,
-      this.#heading(),
-      stale(this.#answer),
+    return [
       this.#isPast && make("p", {},
         record ? `This is revision ${record.revision}. ` : "",
         make("a", { href: this.#address({ at: "" }) }, "Show the newest")),
@@ -138,7 +171,8 @@ export class KeyView {
       this.#isPast ? this.#actionsOnPast(record, below) : this.#actions(record, below),
       record && (record.is_purged ? make("p", {}, "This value was purged.") : this.#value(record)),
       record && !record.is_purged && this.#difference(record),
-      this.#answer.is_hidden ? this.#linkToChanges() : this.#pastVersions(record));
+      this.#answer.is_hidden ? this.#linkToChanges() : this.#pastVersions(record),
+    ];
   }
 
   /** The names of the path, each with a link. */
@@ -165,7 +199,7 @@ export class KeyView {
         "This key is the place of a running program, for example in a queue, so it cannot be edited.");
     }
     return actions(
-      may.write(key) && button(record ? "Edit" : "Give it a value", () => editKey(key)),
+      may.write(key) && button(record ? "Edit" : "Give it a value", () => editKey(key, record?.lease)),
       may.write(`${key}/`) && isPath(key) && button("New key below", () => createKey(`${key}/`)),
       may.write(key) && record && button("Delete the key", () => deleteKey(key)),
       may.writePath(key) && isPath(key) && below > 0 && button("Delete the path", () => deletePath(key)));
@@ -188,6 +222,7 @@ export class KeyView {
       !record.is_purged && ["Created", this.#moment(record.created, record.create_revision)],
       ["Version", count(record.version)],
       record.lease && ["Lease", make("a", { href: `#leases/${record.lease}` }, record.lease)],
+      record.lease && !this.#isPast && ["Time left", known(this.#answer.remaining, duration)],
       below > 0 && ["Below it", this.#linkBelow(below)],
     ];
     return make("dl", { class: "facts" },
@@ -199,14 +234,13 @@ export class KeyView {
   }
 
   #linkBelow(below) {
-    const text = below === 1 ? "1 key" : `${count(below)} keys`;
-    return make("a", { href: searchAddress(`${this.#key}/`, this.#at) }, text);
+    return make("a", { href: searchAddress(`${this.#key}/`, this.#at) }, keyCount(below));
   }
 
   #absence(below) {
     const now = this.#history.versions[0]?.is_delete ? "This key was deleted. " : "This key has no value. ";
-    const known = this.#isPast ? "This key did not exist then. " : now;
-    const text = this.#answer.is_hidden ? "You may read only the keys below this path. " : known;
+    const then = this.#isPast ? "This key did not exist then. " : now;
+    const text = this.#answer.is_hidden ? "You may read only the keys below this path. " : then;
     return make("p", {}, text, below > 0 && [this.#linkBelow(below), " below it."]);
   }
 
@@ -241,13 +275,15 @@ export class KeyView {
   }
 
   #difference(record) {
-    const base = this.#base.of === this.#basePath() && this.#base.record;
+    const { record: base, error } = this.#base.of === this.#basePath() ? this.#base : {};
+    const section = (...content) => make("section", { "data-key": "difference", tabindex: "-1" }, content);
+    if (error) return section(refusal(error));
+    if (base?.is_purged && this.#against) return section(make("p", {}, `The value of revision ${base.revision} was purged.`));
     if (!base || base.is_purged || base.revision === record.revision) return null;
     const [first, second] = base.revision < record.revision ? [base, record] : [record, base];
-    return make("section", { "data-key": "difference" },
+    return section(
       make("h3", {}, `From revision ${first.revision} to ${second.revision}`),
-      (first.is_cut || second.is_cut) && make("p", { class: "quiet" }, "Only the beginning of the values is compared."),
-      differenceView(first.value, second.value));
+      differenceView(first.value, second.value, { isCut: first.is_cut || second.is_cut }));
   }
 
   #pastVersions(record) {
@@ -282,6 +318,10 @@ export class KeyView {
       compacted: "Nothing is known of the time before.",
     };
     if (!record && this.#answer.below && !versions.length) return this.#linkToChanges(); // a mere folder
+    if (this.#isEmpty() && this.#folderChanges.length) {
+      return make("section", { "data-key": "history" },
+        make("h3", {}, "History of the keys below it"), changesTable(this.#key, this.#folderChanges, true), this.#linkToChanges());
+    }
     return make("section", { "data-key": "history" },
       make("h3", {}, "History"),
       versions.length > 0 && table("History", columns, versions.map(row)),

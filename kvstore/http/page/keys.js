@@ -8,7 +8,7 @@ import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
 import { KeyView } from "./key.js";
 import { atText, parseAt } from "./moments.js";
-import { refusal, stale } from "./notices.js";
+import { gapsView, refusal } from "./notices.js";
 import { ask } from "./server.js";
 import { may, session } from "./session.js";
 import { addressOf, keyText, parseAddress, query } from "./text.js";
@@ -57,7 +57,7 @@ async function followTree(own) {
   }
 }
 
-/** A search is read once, so it must be told when the user has changed something. */
+/** A search is read once, so it must be told when the user has changed something, or asks again. */
 export function refresh() {
   const { sought, tree, view } = shown;
   view.refresh();
@@ -96,7 +96,8 @@ function fill(element) {
   const hint = make("p", { class: "quiet" }, "Choose a key to see its value and its history.");
   const submit = (event) => {
     event.preventDefault();
-    go();
+    if (shown.sought && input.value === textOf(shown.sought)) refresh();
+    else go();
   };
   const moment = make("input", {
     name: "at", autocomplete: "off", placeholder: "14:05, or a revision", oninput: () => moment.setCustomValidity(""),
@@ -130,13 +131,12 @@ function showMoment(at) {
 
 function goToMoment(event) {
   event.preventDefault();
-  const at = parseAt(shown.moment.value.trim());
-  if (at !== null) {
-    location.hash = addressAt(at);
-    return;
+  try {
+    location.hash = addressAt(parseAt(shown.moment.value.trim()));
+  } catch (error) {
+    shown.moment.setCustomValidity(error.message);
+    shown.moment.reportValidity();
   }
-  shown.moment.setCustomValidity("Type a revision, a time such as 14:05, or a date and a time: 2030-01-31 14:05.");
-  shown.moment.reportValidity();
 }
 
 /** Shows what the reader typed. The way back leads over the first letter only. */
@@ -176,7 +176,7 @@ async function readMore(results) {
   }
   const size = keys.length + (answer.count ?? answer.keys.length);
   keys.push(...answer.keys);
-  Object.assign(results, { size, more: answer.more, after: answer.go_on_after ?? keys.at(-1), stale: stale(answer) });
+  Object.assign(results, { size, more: answer.more, after: answer.go_on_after ?? keys.at(-1), gaps: answer.gaps ?? results.gaps });
   render(results);
   if (answer.more && !answer.keys.length) await readMore(results);
 }
@@ -190,7 +190,7 @@ function render(results) {
   const [one, many] = sought.name ? ["contains", "contain"] : ["begins with", "begin with"];
   const within = `#keys/${query({ name: sought.prefix, at: shown.at })}`;
   update(shown.found,
-    results.stale,
+    gapsView(results),
     make("p", { role: "status" },
       size === 1 ? `1 key ${one} ` : `${count(size)} keys ${many} `, keyText(textOf(sought)), sought.name && more && ", so far"),
     size === 0 && Boolean(sought.prefix) && make("p", {}, make("a", { href: within }, "Search within names")),

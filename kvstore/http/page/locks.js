@@ -1,61 +1,44 @@
 /* The part "Locks": who holds each lock or leads each election, since when, and who waits. #locks/NAME shows one. */
 
-import { confirmFirst } from "./dialog.js";
-import { button, make, table, update } from "./elements.js";
+import { button, make, table } from "./elements.js";
 import { count } from "./format.js";
+import { endLease } from "./lease_ending.js";
 import { when } from "./moments.js";
-import { refusal, stale } from "./notices.js";
-import { askEach } from "./server.js";
-import { may, send } from "./session.js";
-import { addressOf, keyText, parseAddress, query, userText, valueText } from "./text.js";
+import { nothing } from "./notices.js";
+import { part } from "./part.js";
+import { may } from "./session.js";
+import { addressOf, keyText, query, userText, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
 const COLUMNS = [["Name", "keys"], ["Held by", "keys"], ["User"], ["Since"], ["Waiting", "number"]];
 const QUEUE_COLUMNS = [
   ["Place"], ["Who", "keys"], ["User"], ["Since"], ["Token", "number"], ["Lease", "number"], ["Key", "keys"],
 ];
-const ADVICE =
-  "To find all locks, this page needs the right “operate”. One of them can be shown by its name, as in #locks/app/leader.";
-const HINT =
-  "The first in the queue holds a lock. Readers’ locks, parties and barriers have such queues, too, and let in " +
-  "more than the first.";
-let asking;
+const HINT = "Parties and barriers look like locks here, but let in more than the first.";
 
-export function show(element, argument) {
-  asking?.stop();
-  const { key: name } = parseAddress(argument);
-  asking = askEach(PERIOD_MS, () => `api/locks${query({ name })}`,
-    (answer) => update(element,
-      make("h2", {}, name ? keyText(name) : "Locks and elections"),
-      stale(answer),
-      name ? oneLock(answer) : allLocks(answer)),
-    (error) => update(element,
-      make("h2", {}, "Locks and elections"),
-      refusal(error, ADVICE)));
-}
+export const { show, hide } = part(({ key: name }) => ({
+  periodMs: PERIOD_MS,
+  path: () => `api/locks${query({ name })}`,
+  head: () => make("h2", {}, name ? keyText(name) : "Locks and elections"),
+  view: name ? oneLock : allLocks,
+}));
 
-export function hide() {
-  asking.stop();
-}
-
-function allLocks({ locks, count: total, is_all }) {
-  if (!locks.length && is_all) return make("p", {}, "Nobody holds a lock or leads an election.");
-  const row = ({ name, contenders, count: places, since }) => ({
+function allLocks(answer) {
+  if (!answer.locks.length) return nothing(answer, "Nobody holds a lock or leads an election.");
+  const row = ({ name, contenders: [first], count: places, holders, since }) => ({
     key: name,
     cells: [
       make("a", { href: addressOf(name, {}, "locks") }, keyText(name)),
-      contenders.length ? who(contenders[0]) : "unknown",
-      userText(contenders[0]?.owner),
+      holders > 1 ? make("a", { href: addressOf(name, {}, "locks") }, `${count(holders)} readers`) : who(first),
+      userText(holders === 1 && first.owner),
       when(since),
-      count(places - 1),
-      ...(may.endLease() ? [contenders.length > 0 && freeButton(name, contenders[0])] : []),
+      count(places - holders),
+      ...(may.endLease() ? [holders === 1 && freeButton(name, first, holders)] : []),
     ],
   });
   return [
-    table("Locks and elections", may.endLease() ? [...COLUMNS, ["Action"]] : COLUMNS, locks.map(row)),
-    make("p", { class: "quiet" },
-      !is_all && `These are ${count(locks.length)} of ${count(total)} locks, or more. `,
-      HINT),
+    table("Locks and elections", may.endLease() ? [...COLUMNS, ["Action"]] : COLUMNS, answer.locks.map(row)),
+    make("p", { class: "quiet" }, HINT),
   ];
 }
 
@@ -65,43 +48,44 @@ function who({ says, lease }) {
 }
 
 /** The token names the holder, so the lock is not taken from one who got it a moment ago. */
-function freeButton(name, { token, says, lease, owner }) {
-  const free = () => confirmFirst({
+function freeButton(name, { token, says, lease }, holders) {
+  const free = () => endLease(lease, {
     title: ["Free the lock ", keyText(name)],
-    content: [
+    notes: [
       make("p", {},
         says && ["Its holder is ", make("bdi", {}, valueText(says)), ". "],
-        `This ends lease ${lease}`, owner && [" of the user ", userText(owner)], ", with all its keys. ",
-        "The next in the queue gets the lock."),
+        holders > 1 ? "The other readers keep the lock." : "The next in the queue gets the lock."),
       make("p", { class: "refusal" }, "If the holder still runs, it may work on until it notices the loss. Stop it first if you can."),
     ],
     action: "Free the lock",
-    isRisky: true,
-    run: () => send("api/locks/free", { name, token }),
+    path: "api/locks/free",
+    body: { name, token },
     done: make("span", {}, "The lock ", keyText(name), " was taken from its holder."),
   });
   return button("Free the lock", free);
 }
 
-function oneLock({ locks: [lock] }) {
-  if (!lock) return make("p", {}, "Nobody holds this lock or waits for it.");
-  if (!lock.contenders.length) return make("p", {}, `${count(lock.count)} keys are below this name: too many to sort.`);
+function oneLock(answer) {
+  const [lock] = answer.locks;
+  if (!lock) return nothing(answer, "Nobody holds this lock or waits for it.");
+  const { name, contenders, holders } = lock;
+  const mayFree = (contender, at) => at < holders && may.endLease(contender.owner);
+  const hasActions = contenders.some(mayFree);
   const row = (contender, at) => ({
     key: contender.token,
     cells: [
-      at ? `${at + 1}` : "holds it",
+      at < holders ? "holds it" : `${at + 1}`,
       who(contender),
       userText(contender.owner),
       at ? "" : when(lock.since),
       contender.token,
       make("a", { href: `#leases/${contender.lease}` }, contender.lease),
       make("a", { href: addressOf(contender.key) }, keyText(contender.key)),
+      ...(hasActions ? [mayFree(contender, at) && freeButton(name, contender, holders)] : []),
     ],
   });
-  const hidden = lock.count - lock.contenders.length;
   return [
-    table("Queue", QUEUE_COLUMNS, lock.contenders.map(row)),
-    hidden > 0 && make("p", { class: "quiet" }, `${count(hidden)} more wait.`),
-    may.endLease(lock.contenders[0].owner) && make("p", { class: "further" }, freeButton(lock.name, lock.contenders[0])),
+    table("Queue", hasActions ? [...QUEUE_COLUMNS, ["Action"]] : QUEUE_COLUMNS, contenders.map(row)),
+    lock.count > contenders.length && make("p", { class: "quiet" }, `These are the first ${count(contenders.length)} of ${count(lock.count)}.`),
   ];
 }

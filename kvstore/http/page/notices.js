@@ -1,22 +1,29 @@
-/* What the parts of the store say when they cannot show everything. */
+/* What the page says when it cannot show everything: errors, and the gaps of an answer. */
 
 import { make } from "./elements.js";
 
 // A message may begin with the name of a user, a node or a key, in which case matters. So only known words
 // get a capital, and not even those where they name a user.
-const FIRST_WORD = /^(an?|another|editing|it|keys|line|no|nobody|somebody|that|the|there|these|this|too|you|your) (?!may not )/;
+const FIRST_WORD = /^(an?|another|editing|it|keys|limit|line|locks|no|nobody|only|some|somebody|that|the|there|these|this|too|you|your) (?!may not )/;
 
 /** The message of an error as a sentence. */
 export function sentence({ message }) {
   return `${message.replace(FIRST_WORD, (word) => word[0].toUpperCase() + word.slice(1)).replace(/\.$/, "")}.`;
 }
 
-/** Why there is no answer, in words, and what would help. */
-export function refusal(error, advice = "") {
-  return make("p", { class: "refusal", role: "alert" }, sentence(error), advice && ` ${advice}`);
+/** Why there is no answer, in words. */
+export function refusal(error) {
+  return make("p", { class: "refusal", role: "alert" }, sentence(error));
 }
 
-/** For the answer of a node that may lack the newest changes. */
-export function stale(answer) {
-  return answer.is_stale && make("p", { class: "quiet", role: "status" }, "No leader answers. This is what one node knows.");
+/** Says why these answers are stale, cut short or limited by the user's rights. Each reason stands once. */
+export function gapsView(...answers) {
+  const kinds = new Map(answers.flatMap(({ gaps = [] }) => gaps.map(({ kind, text }) => [text, kind])));
+  return kinds.size > 0 && make("ul", { class: "gaps", "data-key": "gaps", role: "status" },
+    [...kinds].map(([message, kind]) => make("li", { "data-kind": kind }, sentence({ message }))));
+}
+
+/** The words that say there is nothing. An answer with gaps cannot know that. */
+export function nothing({ gaps }, ...words) {
+  return make("p", {}, gaps ? "None can be shown, but there may be some." : words);
 }

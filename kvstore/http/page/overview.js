@@ -29,15 +29,30 @@ function take(overview) {
 }
 
 function lose(error) {
-  const { at, nodes } = newest ?? {};
+  const { at, nodes, beside } = newest ?? {};
+  const whose = error.isSilence && beside && navigator.onLine ? ` It is part of the node ${beside[0]}.` : "";
   take({
     ...newest,
     is_lost: true,
     level: "unknown",
-    headline: "Nobody knows how the cluster is",
-    summary: `${sentence(error)}${nodes ? ` Below is what was known at ${clock(at)}.` : ""}`,
+    headline: "This page cannot see the cluster",
+    summary: `${sentence(error)}${whose}${nodes ? ` The part “Cluster” shows what was known at ${clock(at)}.` : ""}`,
     findings: [],
   });
+}
+
+/** Returns [name, address] for the likely pages of the other nodes.
+ *
+ * No node tells where it serves the page. Those of one cluster mostly have the same distance between that port and
+ * the client port. Behind a proxy or a tunnel, nothing is known. */
+export function otherPages({ beside, nodes }) {
+  const [own, port] = beside ?? [];
+  if (location.port !== String(port) || location.pathname !== "/") return [];
+  const places = nodes.map(({ name, client_endpoint: endpoint }) => [name, ...(/^tcp:\/\/(.+):(\d+)$/.exec(endpoint)?.slice(1) ?? [])]);
+  const distance = port - places.find(([name]) => name === own)?.[2];
+  return places
+    .filter(([name, host]) => name !== own && host && !Number.isNaN(distance))
+    .map(([name, host, clientPort]) => [name, `${location.protocol}//${host}:${Number(clientPort) + distance}/${location.hash}`]);
 }
 
 askNow = askEach(PERIOD_MS, () => `api/cluster${query}`, take, lose).now;

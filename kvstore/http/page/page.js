@@ -7,7 +7,8 @@
 
 import { tell } from "./dialog.js";
 import { button, make, update } from "./elements.js";
-import { follow } from "./overview.js";
+import { refusal } from "./notices.js";
+import { follow, otherPages } from "./overview.js";
 import { followSession, homePath, logOut, may, onSession, session } from "./session.js";
 import { addressOf, nameText, searchAddress } from "./text.js";
 
@@ -19,6 +20,7 @@ const PARTS = {
   leases: () => import("./leases.js"),
   locks: () => import("./locks.js"),
   jobs: () => import("./jobs.js"),
+  queues: () => import("./queues.js"),
   watches: () => import("./watches.js"),
   clients: () => import("./clients.js"),
   space: () => import("./space.js"),
@@ -27,17 +29,20 @@ const PARTS = {
 };
 // The parts that need a right. Their links are hidden from a user who has logged in and lacks it.
 const readsSome = () => session.reads?.length !== 0;
+const readsPath = () => may.readPath(homePath() || "/");
 const operates = () => session.may_operate;
 const NEEDS = {
   keys: readsSome,
   changes: readsSome,
   leases: operates,
-  locks: operates,
-  jobs: () => may.readPath("/jobs"),
+  locks: () => operates() || readsSome(),
+  jobs: () => may.readPath("/jobs") || readsPath(),
+  queues: readsPath,
   watches: operates,
   clients: operates,
-  space: () => may.readPath(homePath() || "/"),
+  space: readsPath,
 };
+const BELOW_A_PATH = ["keys", "changes", "jobs", "queues", "space"];
 const main = document.querySelector("main");
 const state = document.querySelector("#state");
 let shown = { name: "", module: null, element: null };
@@ -67,7 +72,8 @@ function showLinks() {
     const { part } = link.dataset;
     const isAllowed = session.user ? (NEEDS[part]?.() ?? true) : part !== "users" || may.setLimits();
     link.hidden = part === "login" ? !needsLogin() : !(session.shows_store && isAllowed);
-    if (["keys", "changes", "space"].includes(part)) link.href = homePath() ? addressOf(homePath(), {}, part) : `#${part}`;
+    const isAtHome = homePath() && BELOW_A_PATH.includes(part) && !(part === "jobs" && may.readPath("/jobs"));
+    link.href = isAtHome ? addressOf(homePath(), {}, part) : `#${part}`;
   }
   update(document.querySelector("#account"), session.user && [nameText(session.user), button("Log out", leave)]);
 }
@@ -107,9 +113,9 @@ async function go() {
       const module = await PARTS[name]();
       if (shown !== part) return;
       part.module = module;
-    } catch (error) {
+    } catch {
       part.hasFailed = true;
-      part.element.replaceChildren(make("p", {}, `This part cannot be loaded: ${error.message}`));
+      part.element.replaceChildren(refusal({ message: "this part cannot be loaded: the server of this page has not sent it" }));
       return;
     }
   }
@@ -145,11 +151,18 @@ function showHint(text) {
   hint.replaceChildren(...`${text}.`.split("`").map((part, at) => (at % 2 ? make("code", {}, part) : part)));
 }
 
+function showOthers(pages) {
+  const others = state.querySelector("#others");
+  others.hidden = !pages.length;
+  update(others, "Other nodes probably serve this page, too:", pages.map(([name, href]) => [" ", make("a", { href }, name)]));
+}
+
 follow((overview) => {
   if (shown.hasFailed && !overview.is_lost) loadAgain();
   state.dataset.level = overview.level;
   say(state.querySelector("h1"), overview.headline);
   say(state.querySelector("#summary"), overview.summary);
+  showOthers(overview.is_lost ? otherPages(overview) : []);
   document.title = `${overview.level === "well" ? "" : "(!) "}${overview.headline} – Assent`;
   showHint(session.has_login === false ? (overview.store_hint ?? "") : "");
 });

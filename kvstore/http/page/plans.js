@@ -3,18 +3,16 @@
 
 import { Dialog, messageField } from "./dialog.js";
 import { button, make, update } from "./elements.js";
-import { count } from "./format.js";
+import { count, keyCount as keys } from "./format.js";
 import { atText, byAuthor, when } from "./moments.js";
 import { refusal } from "./notices.js";
-import { may, send } from "./session.js";
+import { consult, may, send } from "./session.js";
 import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
 
 const MAX_OPEN = 3; // a plan with more keys shows each difference on demand
 const PLAN_MS = 600_000; // the largest plans take minutes
-const VERBS = { created: "create", changed: "change", deleted: "delete" };
-
-const keys = (number) => (number === 1 ? "1 key" : `${count(number)} keys`);
+const VERBS = { deleted: "delete", changed: "change", created: "create" }; // in the order of the totals
 
 const sum = (counts = {}) => Object.values(counts).reduce((all, each) => all + each, 0);
 const leftOut = ({ skipped, more_skipped: more }) => skipped.length + sum(more);
@@ -41,7 +39,7 @@ function propose(what, title, verb, done) {
   const dialog = new Dialog();
   const [messageLabel, message] = messageField();
   const some = (number) => (what.action === "undo" ? keys(number).replace("key", "change") : keys(number));
-  const read = async (asked) => show(asked, await send("api/plan", asked, PLAN_MS), false);
+  const read = async (asked) => show(asked, await consult("api/plan", asked, PLAN_MS), false);
   let hasBegun = false; // an attempt has failed, perhaps after some of its revisions
 
   function show(asked, plan, isRenewed) {
@@ -54,6 +52,7 @@ function propose(what, title, verb, done) {
     dialog.step({
       title,
       content: [
+        totalsView(plan),
         isRenewed && make("p", { class: "refusal", role: "alert" },
           hasBegun
             ? "Your last attempt was interrupted. This is the plan for the rest."
@@ -98,30 +97,46 @@ function propose(what, title, verb, done) {
   dialog.load(title, () => read(what));
 }
 
+function totalsView({ counts, lease_notes: leaseNotes }) {
+  const totals = Object.keys(VERBS).filter((kind) => counts[kind]).map((kind) => `${VERBS[kind]} ${keys(counts[kind])}`);
+  return make("div", { class: "totals" },
+    make("p", {}, totals.length ? `The plan: ${totals.join(", ")}.` : "There is nothing to change."),
+    Object.entries(leaseNotes).map(([note, number]) =>
+      make("p", {}, number === 1 ? `1 key ${note}.` : `Each of ${keys(number)} ${note}.`)));
+}
+
+/** The server has put the deletes first. */
 function planView(plan) {
   const { changes, counts, unseen } = plan;
-  const total = Object.entries(counts).map(([kind, number]) => `${VERBS[kind]} ${keys(number)}`).join(", ");
   return [
-    sum(counts) > changes.length && make("p", {}, `The plan: ${total}. These are the first ${count(changes.length)}.`),
-    changes.length
-      ? make("ul", { class: "plan" }, changes.map((change) => changeView(change, changes.length <= MAX_OPEN)))
-      : make("p", {}, "There is nothing to change."),
+    sum(counts) > changes.length && make("p", {}, `These are the first ${count(changes.length)}.`),
+    changes.length > 0 && make("ul", { class: "plan", "aria-label": "Keys. The arrow keys move between them", onkeydown: moveInList },
+      changes.map((change, at) => changeView(change, changes.length <= MAX_OPEN, at === 0))),
     skippedView(plan),
     unseen > 0 && make("p", { class: "refusal" },
       `This plan leaves out ${keys(unseen)} that you may not read, or that the history no longer has.`),
   ];
 }
 
-function changeView(change, isOpen) {
+/** The list is one stop of the tab key, however long it is. */
+function moveInList(event) {
+  const all = [...event.currentTarget.querySelectorAll("summary")];
+  const at = all.indexOf(event.target);
+  const next = at >= 0 && all[{ ArrowDown: at + 1, ArrowUp: at - 1, Home: 0, End: all.length - 1 }[event.key]];
+  if (!next) return;
+  event.preventDefault();
+  for (const each of all) each.tabIndex = each === next ? 0 : -1;
+  next.focus();
+}
+
+function changeView(change, isOpen, isFirst) {
   const { key, kind, before, after, is_cut: isCut, lease_note: leaseNote, author, changed } = change;
   const body = make("div", {});
-  const fill = () => update(body,
-    !(isCut && before === after) && differenceView(before, after, { isExact: true }),
-    isCut && make("p", { class: "quiet" }, "Only the beginning of the values is compared."));
+  const fill = () => update(body, differenceView(before, after, { isExact: true, isCut }));
   if (isOpen) fill();
   return make("li", {},
     make("details", { open: isOpen, ontoggle: fill },
-      make("summary", {},
+      make("summary", { tabindex: isFirst ? "0" : "-1" },
         make("span", { class: "kind", "data-kind": kind }, VERBS[kind]), " ", keyText(key),
         leaseNote && make("strong", {}, ` (it ${leaseNote})`),
         author && make("span", { class: "message" }, "last changed", byAuthor(change), changed && [", ", when(changed)])),

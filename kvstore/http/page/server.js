@@ -6,6 +6,10 @@ const HIDDEN_MS = 10_000; // between two questions while nobody sees the page
 // This server explains its own refusals, so a bare 413 comes from a proxy.
 const TOO_LARGE = "a proxy before this server refuses a request of this size, so nothing was changed. " +
   "Its operator can allow 10 MiB: in nginx, with client_max_body_size 10m";
+const SILENT = "the server of this page does not answer";
+const OFFLINE = "this browser is offline";
+const SLOW = "the answer takes too long: the server hangs or is busy, or a limit of your user slows it down";
+let isSilent = false; // the newest request got no answer
 let onLoginAsked = async () => {};
 
 /** The function is awaited before a request fails for want of a login. */
@@ -17,26 +21,50 @@ export function whenLoginIsAsked(listener) {
  *
  * If the server refuses, the Error has its `answer`, and the code of its `reason`. */
 export function ask(path) {
-  return request(path, { signal: AbortSignal.timeout(TIMEOUT_MS) }, "the server of this page does not answer");
+  return request(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
 }
 
 /** Like ask(), for a request with a body. `token` proves that it comes from this page. */
 export function post(path, body, token, timeoutMs = POST_MS) {
   const headers = { "content-type": "application/json", ...(token && { "x-csrf-token": token }) };
-  const options = { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) };
-  return request(path, options, "the server of this page does not answer. If you sent a change, it may have been made");
+  return request(path, { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) });
 }
 
-async function request(path, options, silence) {
+/** Like post(), for a change. The Error has `mayBeMade` if nobody knows the outcome.
+ *
+ * A browser does not tell whether a failed request has left it. So a change is not sent while the server seems away. */
+export async function postChange(path, body, token, timeoutMs) {
+  if (isSilent || !navigator.onLine) {
+    await ask("api/session").catch((error) => {
+      if (!error.answer) throw new Error(`${error.message}, so nothing was sent`);
+    });
+  }
+  try {
+    return await post(path, body, token, timeoutMs);
+  } catch (error) {
+    if (!error.isSilence) throw Object.assign(error, { mayBeMade: Boolean(error.answer?.may_be_made) });
+    throw Object.assign(new Error(`${error.message}. The change may have been made: look again`), { mayBeMade: true });
+  }
+}
+
+function silence(message) {
+  isSilent = true;
+  return Object.assign(new Error(message), { isSilence: true });
+}
+
+async function request(path, options) {
+  const cause = () => (options.signal.aborted ? SLOW : navigator.onLine ? SILENT : OFFLINE);
   let response;
   try {
     response = await fetch(path, { ...options, headers: { accept: "application/json", ...options.headers } });
   } catch {
-    throw new Error(silence);
+    throw silence(cause());
   }
   const answer = await response.json().catch(() => null);
-  if (response.ok && answer !== null) return answer;
-  if (response.ok) throw new Error(silence); // the answer broke off, or its time ran out
+  if (answer === null && response.ok) throw silence(cause()); // it broke off, or its time ran out
+  if (answer === null && response.status > 500) throw silence(`${SILENT}: a proxy reports status ${response.status}`);
+  isSilent = false;
+  if (response.ok) return answer;
   if (answer?.reason === "login") await onLoginAsked();
   const plain = response.status === 413 ? TOO_LARGE : `the server of this page answers with status ${response.status}`;
   const error = new Error(answer?.error ?? plain);

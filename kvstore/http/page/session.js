@@ -1,7 +1,7 @@
 /* Who uses the page, and what this user may do. The cluster judges each request: the rights here only choose
  * which links and buttons are shown. */
 
-import { ask, post, whenLoginIsAsked } from "./server.js";
+import { ask, post, postChange, whenLoginIsAsked } from "./server.js";
 
 const PERIOD_MS = 5000;
 const listeners = new Set();
@@ -43,19 +43,25 @@ export async function logIn(user, password) {
 }
 
 export async function logOut() {
-  take(await send("api/logout", {}));
+  take(await consult("api/logout", {}));
 }
 
+/** Sends a change of the store. */
+export const send = (...request) => asUser(postChange, ...request);
+
+/** Posts what changes nothing in the store, such as the question for a plan. */
+export const consult = (...request) => asUser(post, ...request);
+
 /** Posts in the name of the user, who may have logged in again in another tab. */
-export async function send(path, body, timeoutMs) {
+async function asUser(poster, path, body, timeoutMs) {
   const { user, csrf } = session;
   try {
-    return await post(path, body, csrf, timeoutMs);
+    return await poster(path, body, csrf, timeoutMs);
   } catch (error) {
     if (error.reason !== "csrf") throw error;
     await refresh();
     if (session.user !== user) throw error;
-    return post(path, body, session.csrf, timeoutMs);
+    return poster(path, body, session.csrf, timeoutMs);
   }
 }
 
@@ -80,10 +86,15 @@ export const may = {
   setLimits: () => session.may_edit && session.is_admin,
 };
 
-/** The first path of a user who logged in and may not read everything. Otherwise empty. */
-export function homePath() {
+/** The paths of a user who logged in and may not read everything, those with the right to write first. */
+export function ownPaths() {
   const places = session.user && !may.readPath("/") ? [...(session.writes ?? []), ...session.reads] : [];
-  return places.map(pathOfPlace).find((path) => path && may.readPath(path)) ?? "";
+  return [...new Set(places.map(pathOfPlace).filter((path) => path && may.readPath(path)))];
+}
+
+/** The first of those paths, or empty. */
+export function homePath() {
+  return ownPaths()[0] ?? "";
 }
 
 /** The path that a place stands for, as the prefix "/a/" does for "/a". Otherwise null. */

@@ -1,36 +1,28 @@
 /* The part "Space": keys and bytes below each child of a path, and the quotas. #space/app shows the path /app. */
 
-import { command, make, table, update } from "./elements.js";
-import { bytes, count, share } from "./format.js";
-import { refusal } from "./notices.js";
-import { askEach } from "./server.js";
+import { command, make, table } from "./elements.js";
+import { bytes, count, keyCount, share } from "./format.js";
+import { nothing } from "./notices.js";
+import { part, pathLinks } from "./part.js";
 import { may } from "./session.js";
-import { addressOf, keyText, parseAddress, query } from "./text.js";
+import { addressOf, keyText, query } from "./text.js";
 
 const PERIOD_MS = 10_000; // a node looks at every key below the path for an answer
 const NEARLY_FULL = 0.8;
 const COLUMNS = [["Name", "keys"], ["Keys", "number"], ["Size", "number"], ["Share of the size", "number"]];
 const QUOTA_COLUMNS = [["Path", "keys"], ["Size", "number"], ["Keys", "number"]];
-let asking;
 
-export function show(element, argument) {
-  asking?.stop();
-  const path = parseAddress(argument).key.replace(/\/$/, "");
-  asking = askEach(PERIOD_MS, () => `api/space${query({ path })}`,
-    ({ usage, quotas }) => update(element,
-      heading(path),
-      usage.error ? refusal({ message: usage.error }) : children(path, usage),
-      make("h2", {}, "Quotas"),
-      quotas.error ? refusal({ message: quotas.error }) : allQuotas(quotas)),
-    (error) => update(element, heading(path), refusal(error)));
-}
-
-export function hide() {
-  asking.stop();
-}
+export const { show, hide } = part(({ key }) => {
+  const path = key.replace(/\/$/, "");
+  return {
+    periodMs: PERIOD_MS,
+    path: () => `api/space${query({ path })}`,
+    head: () => [heading(path), pathLinks("space", path)],
+    view: (answer) => [answer.usage && children(path, answer), make("h2", {}, "Quotas"), allQuotas(answer)],
+  };
+});
 
 const link = (path, text) => make("a", { href: path ? addressOf(path, {}, "space") : "#space" }, text);
-const keys = (number) => (number === 1 ? "1 key" : `${count(number)} keys`);
 
 function heading(path) {
   const above = path.slice(0, Math.max(0, path.lastIndexOf("/")));
@@ -40,8 +32,9 @@ function heading(path) {
 }
 
 /** A name that ends with a slash stands for all keys below that child, and any other one for a key. */
-function children(path, { keys: total, size_bytes: size, child_count: childCount, children: largest }) {
-  if (!total) return make("p", {}, "There are no keys.");
+function children(path, answer) {
+  const { keys: total, size_bytes: size, children: largest } = answer.usage;
+  if (!total) return nothing(answer, "There are no keys.");
   const row = ({ name, keys: own, size_bytes: ownSize }) => ({
     key: name,
     cells: [
@@ -53,15 +46,14 @@ function children(path, { keys: total, size_bytes: size, child_count: childCount
   });
   return [
     largest.length > 0 && table("Space", COLUMNS, largest.map(row)),
-    make("p", { class: "quiet" },
-      `${keys(total)} with ${bytes(size)} in all, without their history.`,
-      childCount > largest.length && ` These are the ${count(largest.length)} largest of ${count(childCount)} names.`),
+    make("p", { class: "quiet" }, `${keyCount(total)} with ${bytes(size)} in all, without their history.`),
   ];
 }
 
-function allQuotas(quotas) {
+function allQuotas(answer) {
+  const { quotas, gaps } = answer;
   if (!quotas.length) {
-    return [make("p", {}, "No path has a quota. This command sets one:"), command("assent quota set PATH --bytes 100MiB")];
+    return [nothing(answer, "No path has a quota. This command sets one:"), !gaps && command("assent quota set PATH --bytes 100MiB")];
   }
   const row = ({ path, size_bytes: size, max_bytes: mostBytes, keys: own, max_keys: mostKeys, is_counted: isCounted }) => {
     const used = (value, most, written) => {

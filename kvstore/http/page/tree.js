@@ -4,7 +4,7 @@
 
 import { make, update } from "./elements.js";
 import { count } from "./format.js";
-import { refusal } from "./notices.js";
+import { gapsView } from "./notices.js";
 import { ask } from "./server.js";
 import { onlyThese, pathOfPlace } from "./session.js";
 import { addressOf, encode, keyText, nameText, query, searchAddress } from "./text.js";
@@ -15,11 +15,12 @@ class Folder {
   entries = []; // {name, key, label, address, hasValue, folder}
   last = []; // entries that always stand at the end
   more = false; // there are names behind the entries
-  isCut = false; // there may be names before them
+  from = ""; // the entries begin here; empty: with the first name
+  gaps = []; // of the last read
   note = ""; // what to say before the entries
   #reading = Promise.resolve(); // the last read that was asked for
 
-  /** `read` gets {from} or {after}, which are names, and returns {entries, more}, and perhaps {last, note}. */
+  /** `read` gets {from} or {after}, which are names, and returns {entries, more}, and perhaps {last, note, gaps}. */
   constructor(path, read) {
     this.path = path;
     this.read = read;
@@ -34,27 +35,30 @@ class Folder {
   /** Reads it and its open folders anew, as far as they were read. */
   async refresh() {
     if (!this.isOpen) return;
-    await this.#inTurn(() => this.#replace(this.isCut ? (this.entries[0]?.name ?? "") : "", this.entries.length));
+    await this.#inTurn(() => this.#replace(this.from, this.entries.length));
     await Promise.all([...this.entries, ...this.last].map(({ folder }) => folder?.refresh()));
   }
 
   continue() {
     return this.#inTurn(async () => {
-      const { entries, more } = await this.read({ after: this.entries.at(-1).name });
+      const { entries, more, gaps = [] } = await this.read({ after: this.entries.at(-1).name });
       this.entries.push(...entries);
-      Object.assign(this, { more, note: "" });
+      Object.assign(this, { more, gaps });
     });
   }
 
   /** Reads wait for each other. Otherwise a late answer would replace what an earlier one has opened. */
   #inTurn(read) {
-    this.#reading = this.#reading.then(read).catch((error) => (this.note = refusal(error)));
+    const fail = ({ message }) => {
+      this.gaps = [{ kind: "stale", text: `${message}${this.entries.length ? ". These names were read earlier" : ""}` }];
+    };
+    this.#reading = this.#reading.then(read).catch(fail);
     return this.#reading;
   }
 
   async #replace(from, least) {
     const first = await this.read({ from });
-    const { entries, note, last = this.last } = first;
+    const { entries, note, gaps = [], last = this.last } = first;
     let { more } = first;
     while (more && entries.length < least) {
       const page = await this.read({ after: entries.at(-1).name });
@@ -63,7 +67,12 @@ class Folder {
     }
     const former = new Map([...this.entries, ...this.last].map(({ key, folder }) => [key, folder]));
     for (const entry of [...entries, ...last]) entry.folder &&= former.get(entry.key) ?? entry.folder;
-    Object.assign(this, { entries, last, more, note, isCut: from !== "" });
+    Object.assign(this, { entries, last, more, note, gaps, from });
+  }
+
+  /** This folder, and the open ones in it. */
+  shown() {
+    return [this, ...[...this.entries, ...this.last].flatMap(({ folder }) => (folder?.isOpen ? folder.shown() : []))];
   }
 
   /** The entry of a key, or that of the folder which leads to it. */
@@ -85,7 +94,7 @@ class Folder {
 /** With `at`, a revision or a time, it is the folder as it was then. */
 function folderOf(path, at) {
   return new Folder(path, async (place) => {
-    const { items, more, places = [], pathless, are_kept } = await ask(`api/keys${query({ path, at, ...place })}`);
+    const { items, more, places = [], pathless, are_kept, gaps } = await ask(`api/keys${query({ path, at, ...place })}`);
     const entries = items.map(([name, hasValue, hasChildren]) => {
       const key = `${path}/${name}`;
       // No path leads below an empty name, but a search does.
@@ -102,17 +111,17 @@ function folderOf(path, at) {
     }
     const why = are_kept ? "That moment is forgotten, except perhaps in these kept paths:" : onlyThese();
     const note = places.length > 0 && make("p", { class: "quiet" }, why);
-    if (pathless === undefined) return { entries, more, note }; // only the first page tells it
+    if (pathless === undefined) return { entries, more, note, gaps }; // only the first page tells it
     const label = pathless === 1 ? "1 key without a slash" : `${count(pathless)} keys without a slash`;
-    return { entries, more, last: pathless ? [{ key: "", label, address: `#keys/${query({ at })}`, folder: pathlessKeys(at) }] : [] };
+    return { entries, more, gaps, last: pathless ? [{ key: "", label, address: `#keys/${query({ at })}`, folder: pathlessKeys(at) }] : [] };
   });
 }
 
 function pathlessKeys(at) {
   return new Folder(null, async (place) => {
-    const { keys, more } = await ask(`api/keys/pathless${query({ at, ...place })}`);
+    const { keys, more, gaps } = await ask(`api/keys/pathless${query({ at, ...place })}`);
     const entries = keys.map((key) => ({ name: key, key, label: keyText(key), address: addressOf(key, { at }), hasValue: true }));
-    return { entries, more };
+    return { entries, more, gaps };
   });
 }
 
@@ -183,7 +192,8 @@ export class KeyTree {
 
   #render() {
     this.#entries.clear();
-    update(this.#element, this.#rows(this.#root, 1));
+    const gaps = gapsView(...this.#root.shown());
+    update(this.#element, gaps && make("li", { role: "none", "data-key": "gaps" }, gaps), this.#rows(this.#root, 1));
     if (!document.getElementById(this.#reached)) this.#reach(this.#element.querySelector("[role=treeitem]"));
   }
 
@@ -198,11 +208,23 @@ export class KeyTree {
         }, text));
     return [
       folder.note && make("li", { role: "none" }, folder.note),
-      folder.isCut && further(`before-${own}`, "Names before these", () => folder.open()),
+      (folder.more || folder.from !== "") && this.#beginningField(folder, `from-${own}`),
+      folder.from !== "" && further(`before-${own}`, "Names before these", () => folder.open()),
       folder.entries.map(row),
       folder.more && further(`after-${own}`, "More names", () => folder.continue()),
       folder.last.map(row),
     ];
+  }
+
+  /** A folder may have too many names to pass them page by page. */
+  #beginningField(folder, id) {
+    const label = "Go to the names from …";
+    const oninput = async ({ target }) => {
+      await folder.open(target.value);
+      this.#render();
+    };
+    return make("li", { role: "none", "data-key": id },
+      make("input", { name: "from", placeholder: label, "aria-label": label, autocomplete: "off", autocapitalize: "off", oninput }));
   }
 
   #row(entry, level) {
@@ -261,7 +283,7 @@ export class KeyTree {
   }
 
   #onKey(event) {
-    if (event.ctrlKey || event.altKey || event.metaKey) return;
+    if (event.ctrlKey || event.altKey || event.metaKey || event.target.name === "from") return;
     const items = [...this.#element.querySelectorAll("[role=treeitem]")];
     const at = items.indexOf(event.target);
     const entry = this.#entries.get(event.target.id);

@@ -1,11 +1,12 @@
 /* The part "Users": the rights, keys and limits of each user. Who is no admin sees only the own user. */
 
 import { Dialog } from "./dialog.js";
-import { button, make, table, update } from "./elements.js";
+import { button, make, table } from "./elements.js";
 import { bytes, count } from "./format.js";
-import { refusal } from "./notices.js";
-import { askEach } from "./server.js";
-import { may, send, session } from "./session.js";
+import { nothing } from "./notices.js";
+import { part } from "./part.js";
+import { changesView } from "./review.js";
+import { consult, may, send, session } from "./session.js";
 import { nameText } from "./text.js";
 
 const PERIOD_MS = 5000;
@@ -16,28 +17,17 @@ const LIMITS = {
   leases: ["Leases", count],
   watches: ["Watches", count],
 };
-let asking;
 
-export function show(element) {
-  asking?.stop();
-  asking = askEach(PERIOD_MS, () => "api/users",
-    (answer) => update(element, make("h2", {}, "Users"), users(answer)),
-    (error) => update(element, make("h2", {}, "Users"), refusal(error)));
-}
-
-export function hide() {
-  asking.stop();
-}
-
-function users({ users: all, is_all: isAll }) {
-  return [
-    all.length ? table("Users", COLUMNS, all.map(row)) : make("p", {}, "There are no users."),
+export const { show, hide } = part(() => ({
+  periodMs: PERIOD_MS,
+  path: () => "api/users",
+  head: () => make("h2", {}, "Users"),
+  view: (answer) => [
+    answer.users.length ? table("Users", COLUMNS, answer.users.map(row)) : nothing(answer, "There are no users."),
     make("p", { class: "quiet" },
-      isAll
-        ? ["The command ", make("code", {}, "assent user"), " adds users, and changes their rights and passwords."]
-        : "Only an admin sees other users."),
-  ];
-}
+      "The command ", make("code", {}, "assent user"), " adds users, and changes their rights and passwords."),
+  ],
+}));
 
 function lines(items) {
   const given = items.filter(Boolean);
@@ -63,19 +53,34 @@ function row({ name, rights, includes, keys, has_password: hasPassword, limits }
 /** Sends only the limits that were changed, so that the others stay as somebody else may have set them. */
 function setLimits(user, limits) {
   const dialog = new Dialog();
+  const title = ["Limits of ", nameText(user)];
   const inputs = Object.keys(LIMITS).map((name) =>
-    make("input", { name, value: limits[name] || "", type: "number", min: "0", step: "1", placeholder: "no limit" }));
-  async function run() {
-    const changed = inputs.filter((input) => input.value !== input.defaultValue);
-    if (!changed.length) throw new Error("no limit was changed");
-    await send("api/users/limits", { user, ...Object.fromEntries(changed.map(({ name, value }) => [name, Number(value)])) });
-    dialog.finish(make("span", {}, "The limits of ", nameText(user), " are set."));
-  }
-  dialog.step({
-    title: ["Limits of ", nameText(user)],
-    content: make("div", { class: "versions" }, inputs.map((input) => make("label", { class: "field" }, LIMITS[input.name][0], input))),
-    action: "Set the limits",
-    run,
+    make("input", { name, value: limits[name] || "", autocomplete: "off", placeholder: "no limit" }));
+  const type = () => dialog.step({
+    title,
+    content: [
+      make("div", { class: "versions" }, inputs.map((input) => make("label", { class: "field" }, LIMITS[input.name][0], input))),
+      make("p", { class: "quiet" }, "Bytes may have a unit, such as 5MiB."),
+    ],
+    action: "Review",
+    run: review,
     focus: inputs[0],
   });
+  async function review() {
+    const typed = inputs.filter((input) => input.value !== input.defaultValue).map(({ name, value }) => [name, value]);
+    if (!typed.length) throw new Error("no limit was changed");
+    const wanted = await consult("api/users/check", Object.fromEntries(typed));
+    const row = ([name, number]) => [LIMITS[name][0], exactly(name, limits[name]), exactly(name, number)];
+    async function run() {
+      await send("api/users/limits", { user, ...wanted });
+      dialog.finish(make("span", {}, "The limits of ", nameText(user), " are set."));
+    }
+    dialog.step({ title, content: changesView(Object.entries(wanted).map(row)), action: "Set the limits", run, others: [["Back", type]] });
+  }
+  type();
+}
+
+function exactly(name, number) {
+  if (!number) return "no limit";
+  return name === "bytes_per_second" && number >= 1024 ? `${bytes(number)} (${count(number)} bytes)` : LIMITS[name][1](number);
 }

@@ -10,7 +10,7 @@ const MAX_FILE_BYTES = 8 << 20; // so that a wrong file does not freeze the tab;
 export class ValueField {
   area = make("textarea", {
     name: "value", "aria-label": "Value", rows: "14", autocomplete: "off", autocapitalize: "off", autocorrect: "off",
-    spellcheck: "false",
+    spellcheck: "false", onpaste: (event) => this.#keepEnds(event.clipboardData.getData("text/plain")),
   });
   #choices = make("div", { class: "choices" });
   #note = make("p", { class: "quiet" });
@@ -48,6 +48,13 @@ export class ValueField {
       button(name, () => this.#attempt(() => this.#choose(asHex)), { "aria-pressed": String(asHex === isHex) });
     update(this.#choices, choice("Text", false), choice("Hex", true), button("Load a file", () => this.#file.click()));
     update(this.#note, isHex ? "Each byte is two hexadecimal digits." : unseenParts(value));
+  }
+
+  /** The textarea turns the ends of pasted lines into LF. It does keep a byte order mark. */
+  #keepEnds(pasted) {
+    if (this.#isHex || this.area.value || !/[\r\n]/.test(pasted)) return;
+    this.#original = pasted.replace(/^\ufeff/, "");
+    update(this.#note, unseenParts(this.#original));
   }
 
   #choose(isHex) {

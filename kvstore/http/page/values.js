@@ -4,6 +4,7 @@ import { difference } from "./difference.js";
 import { make } from "./elements.js";
 import { count } from "./format.js";
 import { indented } from "./json.js";
+import { changesView, unseenChanges } from "./review.js";
 import { bytesOf, isText, valueText } from "./text.js";
 
 const NEAR_LINES = 3; // of a difference: how many equal lines stand around a change
@@ -25,9 +26,17 @@ export function valueView(value, label) {
   return make("pre", { class: Text && "value", tabindex: "0", "aria-label": label }, (Text ?? Hex)());
 }
 
-/** Null stands for a key that does not exist. JSON is laid out, unless the difference `isExact` and a value has
- * lines of its own. A form that would hide the whole difference is not chosen. */
-export function differenceView(before, after, { isExact = false } = {}) {
+/** Null stands for a key that does not exist. The difference of a write `isExact`. If it `isCut`, these are only
+ * the beginnings of the values. */
+export function differenceView(before, after, { isExact = false, isCut = false } = {}) {
+  if (!isCut) return [linesView(before, after, isExact), isExact && after && isText(after) && changesView(unseenChanges(before, after))];
+  if (before === after) return make("p", {}, "Only the beginning of the values was compared, and that is the same. The rest may differ.");
+  return [linesView(before, after, isExact), make("p", { class: "quiet" }, "Only the beginning of the values was compared.")];
+}
+
+/** JSON is laid out, unless the difference `isExact` and a value has lines of its own. A form that would hide the
+ * whole difference is not chosen. */
+function linesView(before, after, isExact) {
   if (before === after) return make("p", { class: "quiet" }, "The value is the same.");
   const values = [before, after].filter((value) => value !== null);
   if (values.join("") === "") return make("p", { class: "quiet" }, "The value is empty.");

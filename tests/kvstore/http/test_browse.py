@@ -14,7 +14,7 @@ from starlette.applications import Starlette
 
 from kvstore.client import AsyncClient
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.http import key_history, lock_queues, store_as_json
+from kvstore.http import key_history, lock_queues, read_routes, store_as_json
 from kvstore.http.observation_types import SeenNode
 from kvstore.http.store_as_json import closed_store_routes
 from kvstore.recipes import ReadLock
@@ -163,7 +163,9 @@ def test_a_key_says_what_it_is_when_it_changed_and_what_is_below_it(run, cluster
         cluster.tell_time(200)
         await page.client.put("/a", "22", lease=lease, message="why")
         await put(page.client, "/a/b", "/a-b")
-        assert await page.ask("keys/value", key="/a") == {
+        answer = await page.ask("keys/value", key="/a")
+        assert 0 < answer.pop("remaining") <= 60
+        assert answer == {
             "record": {
                 "value": "22",
                 "is_cut": False,
@@ -284,7 +286,7 @@ def test_a_lock_shows_who_holds_it_since_when_and_who_waits(run, cluster):
             assert leader["contenders"][0]["token"] == second.token < resigned_at == leader["since_revision"]
             assert leader["since"] == [200.0, True]
             await second.resign()
-        assert await page.ask("locks") == {"locks": [], "count": 0, "is_all": True}
+        assert await page.ask("locks") == {"locks": []}
 
     run(scenario)
 
@@ -347,7 +349,7 @@ def test_the_place_of_a_recipe_is_no_lock(run, monkeypatch, name, value, is_lock
         async with page.client.lock("/z"):
             found = await page.ask("locks")
         assert [each["name"] for each in found["locks"]] == [name if is_lock else "/z"]
-        assert found["count"] == 1 + is_lock
+        assert ("gaps" in found) == is_lock
         shown = await page.ask("keys/value", key=f"{name}/{lease.id:x}")
         assert shown["record"]["lock"] == (name if is_lock else "")
 
@@ -378,7 +380,7 @@ def test_a_key_sees_what_it_may_read_and_is_told_the_rest_in_words(cluster):
                 ("keys/pathless", {}),
                 ("locks", {"name": "/secret"}),
                 ("leases", {}),
-                ("locks", {}),
+                ("locks", {"name": "/secret"}),
             ):
                 refusal = await page.ask(path, status=403, **parameters)
                 assert refusal["error"].startswith("viewer may not "), path
@@ -417,15 +419,15 @@ def test_a_closed_store_says_why():
 
 
 def test_without_a_leader_any_node_answers_and_the_answer_says_so(run, cluster, monkeypatch):
-    monkeypatch.setitem(store_as_json.FROM_LEADER, "timeout_seconds", 0.1)
+    monkeypatch.setitem(read_routes.FROM_LEADER, "timeout_seconds", 0.1)
 
     async def scenario(page: Page) -> None:
         await put(page.client, "/a")
         cluster.lead(None)
         answer = await page.ask("keys/value", key="/a")
-        assert (answer["record"]["value"], answer["is_stale"]) == ("x", True)
+        assert (answer["record"]["value"], answer["gaps"][0]["kind"]) == ("x", "stale")
         cluster.kill("n1")
-        monkeypatch.setitem(store_as_json.FROM_ANY_NODE, "timeout_seconds", 0.1)
+        monkeypatch.setitem(read_routes.FROM_ANY_NODE, "timeout_seconds", 0.1)
         assert "no node answered" in (await page.ask("keys/value", key="/a", status=503))["error"]
 
     run(scenario)

@@ -148,12 +148,16 @@ def test_an_admin_operates(world: World, site: Site) -> None:
     root, boss = world.root, site.browser("boss")
     leases = [root.grant_lease(600).id for _ in range(2)]
     tokens = [root.put(f"/locks/b/{lease:x}", "", lease=lease).revision for lease in leases]
-    boss.ok("locks/free", {"name": "/locks/b", "token": tokens[0]})
-    assert boss.ask("locks/free", {"name": "/locks/b", "token": tokens[0]}).refusal == (409, "conflict")
+    first, second = (boss.ok(f"leases/keys?id={each}")["lease"]["digest"] for each in leases)
+    free = {"name": "/locks/b", "token": tokens[0], "digest": first}
+    assert boss.ask("locks/free", free | {"digest": second}).refusal == (409, "keys_changed")
+    boss.ok("locks/free", free)
+    assert boss.ask("locks/free", free).refusal == (409, "conflict")
     assert [each in root.leases().ids for each in leases] == [False, True]
-    assert boss.ask("leases/end", {"id": str(leases[1]), "count": 0}).refusal == (409, "conflict")
-    boss.ok("leases/end", {"id": str(leases[1]), "count": 1})
-    assert boss.ask("leases/end", {"id": str(leases[1])}).refusal == (404, "gone")
+    end = {"id": str(leases[1]), "digest": second}
+    assert boss.ask("leases/end", end | {"digest": first}).refusal == (409, "keys_changed")
+    boss.ok("leases/end", end)
+    assert boss.ask("leases/end", end).refusal == (404, "gone")
     Schedule(root, "report", 3600).claim()
     for verb, state in (("pause", (True, False)), ("run", (True, True)), ("resume", (False, True))):
         boss.ok(f"jobs/{verb}", {"name": "report"})

@@ -23,7 +23,7 @@ SECRET = "hush"  # is in each value, job and lock that only the admin may see
 PUBLIC = {"/metrics", "/metrics/jobs", "/livez", "/readyz", "/healthz", "/api/cluster"}
 OF_SESSION = {"/api/session", "/api/login", "/api/logout"}
 # These answer any user, with only the parts that it may see.
-FOR_ANY_USER = {"watches", "clients", "space", "users", "keys/check"}
+FOR_ANY_USER = {"watches", "clients", "space", "users", "keys/check", "users/check"}
 OTHER_SITES = [
     {"origin": "https://evil.example", "sec-fetch-site": "cross-site"},
     {"origin": "http://127.0.0.1:1", "sec-fetch-site": "same-site"},
@@ -51,12 +51,15 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
         Schedule(root, name, 3600).claim()
     plan = {"action": "delete", "path": "/top/old"}
     digest = site.browser("boss").ok("plan", plan)["digest"]
+    shown = [site.browser("boss").ok(f"leases/keys?id={each}")["lease"]["digest"] for each in (lease, holder)]
+    dead = root.put("/top/queue/dead/jobs/100-1-a", SECRET).revision
     queries = {
-        **dict.fromkeys(("keys", "changes", "space"), "path=/top"),
+        **dict.fromkeys(("keys", "changes", "space", "queues"), "path=/top"),
         **dict.fromkeys(("keys/value", "keys/history", "keys/download"), "key=/top/key"),
         **dict.fromkeys(("keys/pathless", "leases", "watches", "jobs", "clients", "users"), ""),
         "keys/search": "prefix=/top",
         "leases/keys": f"id={holder}",
+        "queues/dead": "name=/top/queue",
         "locks": "name=/locks/a",
     }
     bodies = {
@@ -65,9 +68,11 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
         "keys/delete": {"key": "/top/key", "revision": revision},
         "plan": {"action": "revert", "path": "/top", "to": old},
         "plan/apply": {**plan, "digest": digest},
-        "leases/end": {"id": str(lease)},
-        "locks/free": {"name": "/locks/a", "token": token},
+        "leases/end": {"id": str(lease), "digest": shown[0]},
+        "locks/free": {"name": "/locks/a", "token": token, "digest": shown[1]},
         **{f"jobs/{verb}": {"name": "job"} for verb in ("pause", "resume", "run")},
+        "queues/retry": {"name": "/top/queue", "revision": dead},
+        "users/check": {"leases": "7"},
         "users/limits": {"user": "ann", "leases": 7},
     }
     found: Requests = {path: (f"{path}?{query}", None) for path, query in queries.items()}
@@ -116,10 +121,11 @@ def test_without_the_right(world: World, site: Site, requests: Requests) -> None
     for path in ("jobs", "locks", "clients"):
         boss.ok(path)
     needing = {path: request for path, request in requests.items() if path not in FOR_ANY_USER}
-    assert_refused(world, ann, needing | {"all locks": ("locks", None)}, (403, "denied"))
-    seen = {path: ann.ok(*requests[path]) for path in FOR_ANY_USER}
+    assert_refused(world, ann, needing, (403, "denied"))
+    seen = {path: ann.ok(*requests[path]) for path in FOR_ANY_USER} | {"locks": ann.ok("locks")}
     assert SECRET not in repr(seen) and "boss" not in repr(seen)
-    assert "may not" in seen["clients"]["lacking"]["n1"] and "may not" in seen["space"]["usage"]["error"]
+    for path in ("clients", "space", "users", "locks"):
+        assert {gap["kind"] for gap in seen[path]["gaps"]} == {"rights"}, path
 
 
 def test_a_search_within_names_finds_what_its_user_may_read(
@@ -146,7 +152,11 @@ def test_a_download_is_never_a_page(world: World, site: Site) -> None:
 
 def test_with_the_right_to_read_alone(world: World, site: Site, requests: Requests) -> None:
     world.add_user("reader", read_prefix="")
-    writes = {path: each for path, each in posts(requests).items() if path not in ("plan", "keys/check")}
+    writes = {
+        path: each
+        for path, each in posts(requests).items()
+        if path not in ("plan", "keys/check", "users/check")
+    }
     assert_refused(world, site.browser("reader"), writes, (403, "denied"))
 
 

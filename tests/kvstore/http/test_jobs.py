@@ -11,8 +11,9 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.http import jobs
+from kvstore.http import jobs, shared_readings
 from kvstore.http.app import App
+from kvstore.http.shared_readings import SharedReading
 from kvstore.recipes import Jobs, Schedule
 from tests.kvstore.http.asking_page import get
 from tests.kvstore.recipes.timed_cluster import TimedCluster
@@ -31,7 +32,7 @@ def cluster(monkeypatch):
         monkeypatch.setattr(
             "kvstore.recipes.schedules.jobs.time", SimpleNamespace(time=lambda: time.time() + 7300)
         )
-        monkeypatch.setattr(jobs, "WAIT_SECONDS", 20.0)
+        monkeypatch.setattr(shared_readings, "WAIT_SECONDS", 20.0)
         monkeypatch.setattr("kvstore.http.app.SCRAPE_SECONDS", 0.01)  # these nodes send no metrics
         yield cluster
 
@@ -55,7 +56,7 @@ def test_the_page_gets_the_jobs_of_a_path(cluster, monkeypatch):
     assert [job["name"] for job in other["jobs"]] == ["/app/other"]
     monkeypatch.setattr(jobs, "MAX_JOBS", 1)
     cut = json.loads(answers(cluster, "/api/jobs")[0][1])
-    assert (cut["count"], [job["name"] for job in cut["jobs"]]) == (2, ["/jobs/late"])
+    assert [job["name"] for job in cut["jobs"]] == ["/jobs/late"] and "1 of 2 jobs" in cut["gaps"][0]["text"]
 
 
 def test_prometheus_gets_names_only_where_the_store_is_shown(cluster):
@@ -82,8 +83,8 @@ def test_jobs_that_cannot_be_read_are_not_reported_as_well(cluster):
 
 
 def test_requests_share_a_reading(cluster, monkeypatch):
-    readings, read = [], jobs.JobLister._read
-    monkeypatch.setattr(jobs, "REST", 10**9)
-    monkeypatch.setattr(jobs.JobLister, "_read", lambda self: readings.append(self) or read(self))
+    readings, read = [], SharedReading._renew
+    monkeypatch.setattr(shared_readings, "REST", 10**9)
+    monkeypatch.setattr(SharedReading, "_renew", lambda self: readings.append(self) or read(self))
     answers(cluster, "/metrics", "/metrics/jobs", "/metrics")
     assert len(readings) == 1

@@ -90,7 +90,8 @@ def test_without_a_leader_the_headline_says_so():
     answer = shown(leader_lost(NOW))
     assert (answer["level"], answer["headline"]) == ("bad", "No leader: nothing can be written")
     assert answer["findings"][0]["since"] == NOW - 7  # when the last one was seen
-    assert answer["summary"] == "Nobody leads. 1 of 3 nodes answer."
+    assert answer["summary"] == "No leader answers. 1 of 3 nodes answer."
+    assert [node["behind"] for node in answer["nodes"]] == [None] * 3, "only a leader knows the newest entry"
 
 
 def test_a_full_disk_comes_with_the_newest_revision_to_compact():

@@ -9,8 +9,9 @@ import pytest
 
 from kvstore.client import AsyncClient, Stamp
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.http import changes_as_json, key_search, store_as_json
+from kvstore.http import changes_as_json, key_search, read_routes, store_as_json
 from kvstore.recipes import Jobs, Queue, Schedule
+from kvstore.state_machine.history import reads
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.http.asking_page import Page
 
@@ -80,6 +81,25 @@ def test_changes_hide_the_routine_of_jobs_and_leases_and_select_an_author(run, m
     run(scenario)
 
 
+def test_the_compacted_revisions_of_a_wide_path_are_searched_only_on_demand(run, monkeypatch):
+    """A node sorts all keys of the path for each page of them."""
+    monkeypatch.setattr(changes_as_json, "WIDE_KEYS", 2)
+    searched, by_keys = [], reads.Log._by_keys
+    monkeypatch.setattr(reads, "NARROW_KEYS", 2)
+    monkeypatch.setattr(reads.Log, "_by_keys", lambda *given: searched.append(given) or by_keys(*given))
+
+    async def scenario(page, *_):
+        old = [(await page.client.put(f"/w/{number}", "")).revision for number in range(4)]
+        await page.client.compact(old[-1])
+        new = (await page.client.put("/w/new", "")).revision
+        first = await page.ask("changes", path="/w", hide=1)
+        assert ([each["revision"] for each in first["entries"]], searched) == ([new], [])
+        second = await page.ask("changes", path="/w", hide=1, until=first["go_on_at"])
+        assert ([each["revision"] for each in second["entries"]], second["go_on_at"]) == (old[::-1], 0)
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("seconds", [0, 60])
 def test_a_search_within_names_comes_in_pages_and_misses_nothing(run, monkeypatch, seconds):
     monkeypatch.setattr(store_as_json, "PAGE", 2)
@@ -118,7 +138,7 @@ def test_the_tree_of_a_kept_path_is_shown_as_it_was(run):
 
 
 def test_versions_of_a_kept_key_have_their_authors_also_without_a_leader(run, monkeypatch):
-    monkeypatch.setitem(store_as_json.FROM_LEADER, "timeout_seconds", 0.1)
+    monkeypatch.setitem(read_routes.FROM_LEADER, "timeout_seconds", 0.1)
 
     async def scenario(page, _, cluster):
         await page.client.history.purge("/app/a")
@@ -126,7 +146,7 @@ def test_versions_of_a_kept_key_have_their_authors_also_without_a_leader(run, mo
         past = await page.ask("keys/history", key="/app/a", revision=7, search=1)
         assert [each["revision"] for each in past["versions"]] == [6, 3, 2]
         assert (past["versions"][0]["author"], past["versions"][1]["is_purged"]) == ("deploy", True)
-        assert past["is_stale"]
+        assert past["gaps"][0]["kind"] == "stale"
 
     run(scenario)
 

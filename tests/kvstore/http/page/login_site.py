@@ -50,15 +50,19 @@ def login_site(directory: Path) -> Iterator[Site]:
         root = stack.enter_context(
             Client(cluster.endpoints, keys=cluster.client_keys(), name="deploy", timeout_seconds=60)
         )
-        password = hashed(PASSWORD)
-        for name, rights in USERS.items():
-            root.users.add(name, **rights)
-            root.users.set_password(name, password)
-        cluster.wait_for("the web UI", lambda: _is_listening(port))
+        add_users(root, USERS)
+        cluster.wait_for("the web UI", lambda: is_listening(port))
         yield Site(f"https://{address}/", root)
 
 
-def _is_listening(port: int) -> bool:
+def add_users(root: Client, users: dict[str, dict[str, object]]) -> None:
+    password = hashed(PASSWORD)
+    for name, rights in users.items():
+        root.users.add(name, **rights)
+        root.users.set_password(name, password)
+
+
+def is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
@@ -98,6 +102,19 @@ class Person(Browser):
 
     def go(self, part: str) -> None:
         self.run(f"location.hash = {json.dumps(part)}")
+
+    def open_key(self, key: str) -> None:
+        self.go(f"keys{key}")
+        self.sees(key, "article h2")
+
+    def paste(self, name: str, text: str) -> None:
+        """Goes through the clipboard, and leaves the caret of the field where it is."""
+        self.wait_for(f"document.querySelector('[name={name}]')?.checkVisibility()")
+        fill = f"(it) => (it.preventDefault(), it.clipboardData.setData('text/plain', {json.dumps(text)}))"
+        self.run(f"addEventListener('copy', {fill}, {{once: true}})")
+        self.run(f"document.querySelector('[name={name}]').focus()")
+        for command in ("copy", "paste"):
+            self.call("Input.dispatchKeyEvent", type="keyDown", commands=[command])
 
     def sees(self, words: str, selector: str = "dialog[open]") -> str:
         """Waits until the element has these words, and returns all of its text."""

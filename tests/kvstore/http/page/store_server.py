@@ -99,7 +99,7 @@ class StoreServer:
             *changes_routes(client, user=user),
             *download_routes(client),
             *jobs_routes(client),
-            *usage_routes(client, self),
+            *usage_routes(client, self, user=user),
             page,
         ]
 

@@ -5,48 +5,16 @@ from __future__ import annotations
 import json
 import random
 import re
-from collections.abc import Iterator
-
-import pytest
 
 from kvstore.client import Operation, Right
 from kvstore.process.passwords import hashed
 from kvstore.protocol_codes import KEY_RANGE, MAX_BODY_BYTES, READS, WRITES
 from kvstore.recipes import Jobs, Schedule
-from tests.kvstore.http.page.login_site import PASSWORD, Person, Site, login_site
+from tests.kvstore.http.page.login_site import PASSWORD, Person
 from tests.kvstore.http.page.looking import FAINT, MARKUP
 from tests.kvstore.http.page.tour import edit_and_undo
 
 TYPED = "document.querySelector('textarea').value"
-
-
-@pytest.fixture(scope="module")
-def site(tmp_path_factory) -> Iterator[Site]:
-    with login_site(tmp_path_factory.mktemp("site")) as served:
-        served.root.put("/earlier", "")  # so each key has a past to look at, whichever tests ran before
-        yield served
-
-
-@pytest.fixture(scope="module")
-def person() -> Iterator[Person]:
-    with Person() as opened:
-        yield opened
-
-
-@pytest.fixture
-def ann(site, person) -> Iterator[Person]:
-    """A login is slow on purpose, so a session serves several tests. Each gets a new page."""
-    if person.labels("#account bdi") == ["ann"] and not person.run("!!document.querySelector('dialog')"):
-        person.load_anew(site, "#keys/shop")
-    else:
-        person.arrive(site, "ann")
-    yield person
-    assert person.faults(401, 409) == []
-
-
-def open_key(person: Person, key: str) -> None:
-    person.go(f"keys{key}")
-    person.sees(key, "article h2")
 
 
 def test_a_user_of_one_path_edits_meets_a_conflict_deletes_and_undoes_on_a_phone(site, person):
@@ -74,13 +42,22 @@ def test_a_reader_has_no_buttons_meets_no_errors_and_leaves_nothing_behind(site,
     person.press("Enter")
     person.sees("password", ".login .refusal")
     person.log_in("reader")
-    assert person.labels("nav a") == ["Cluster", "Keys", "Changes", "Space", "Users"]
+    assert person.labels("nav a") == [
+        "Cluster",
+        "Keys",
+        "Changes",
+        "Locks",
+        "Jobs",
+        "Queues",
+        "Space",
+        "Users",
+    ]
     for part, words in (("Changes", "/shop/motd"), ("Space", "motd"), ("Users", "read /shop")):
         person.click(part)
         person.sees(words, "main table")
         assert person.labels("main .refusal, main td button") == [], part
     person.sees("a password", "main table")
-    open_key(person, "/shop/motd")
+    person.open_key("/shop/motd")
     person.sees("created", "article table")
     assert person.labels("main button") == ["Show", "Text", "Hex", "Look further back"]
     person.click("Log out")
@@ -91,7 +68,7 @@ def test_a_reader_has_no_buttons_meets_no_errors_and_leaves_nothing_behind(site,
 
 def test_a_held_enter_key_saves_nothing_and_a_lost_answer_is_not_called_unsaved(site, ann):
     site.root.put("/shop/held", "stored")
-    open_key(ann, "/shop/held")
+    ann.open_key("/shop/held")
     ann.click("Edit")
     ann.type("value", "typed")
     ann.click("Review")
@@ -120,7 +97,7 @@ def test_an_edit_outlasts_the_session_and_is_shown_to_its_user_alone(site, ann):
         assert "stored" not in ann.run("document.body.innerText") and not ann.labels("textarea")
 
     site.root.put("/shop/note", "stored")
-    open_key(ann, "/shop/note")
+    ann.open_key("/shop/note")
     ann.click("Edit")
     ann.type("value", "half typed")
     ann.press("Escape")
@@ -147,7 +124,7 @@ def test_no_byte_changes_but_those_that_are_edited(site, ann):
     }
     for name, value in values.items():
         site.root.put(f"/shop/bytes/{name}", value)
-        open_key(ann, f"/shop/bytes/{name}")
+        ann.open_key(f"/shop/bytes/{name}")
         ann.click("Edit")
         ann.type("value", "NEW", instead_of="OLD")
         ann.save()
@@ -230,17 +207,17 @@ def test_keys_of_leases_and_locks_are_safe_from_slips_and_a_plan_from_changes(si
     with root.lease(60) as lease, root.lock("/shop/run/lock", ttl_seconds=60):
         root.put("/shop/run/web", "up", lease=lease)
         root.put("/shop/run/plain", "1")
-        open_key(ann, root.prefix("/shop/run/lock").items[0].key.decode())
+        ann.open_key(root.prefix("/shop/run/lock").items[0].key.decode())
         ann.sees("belongs to the lock", "article")
         ann.sees("Look further back", "article")
         assert set(ann.labels("article button")) <= {"JSON", "Text", "Hex", "Look further back"}
-        open_key(ann, "/shop/run/web")
+        ann.open_key("/shop/run/web")
         ann.click("Delete the key")
         ann.sees("ends with lease")
         ann.click("Delete the key")
         assert ann.run("document.activeElement.validity.valueMissing")
         ann.click("Cancel")
-        open_key(ann, "/shop/run")
+        ann.open_key("/shop/run")
         ann.click("Delete the path")
         ann.sees("2 keys stay as they are")
         root.put("/shop/run/new", "2")
@@ -261,7 +238,7 @@ def test_a_forced_undo_a_reverted_path_and_a_saved_key_of_a_lease(site, ann):
     with root.lease(60) as lease:
         root.put("/shop/back/b", "new")
         root.put("/shop/back/c", "up", lease=lease)
-        open_key(ann, "/shop/back/c")
+        ann.open_key("/shop/back/c")
         ann.click("Edit")
         ann.type("value", "down")
         ann.click("Review")
@@ -398,6 +375,7 @@ def test_an_operator_ends_a_lease_frees_a_lock_controls_a_job_and_sets_limits(si
     person.click("Set limits", "[data-key=bob]")
     person.type("leases", "7")
     person.press("Enter")
+    person.click("Set the limits")
     assert "write /shop" in person.sees("Leases: 7", "[data-key=bob]")
     assert root.users.limits()["bob"].leases == 7 and person.faults() == []
 

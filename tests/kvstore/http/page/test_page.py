@@ -137,7 +137,7 @@ def test_the_page_says_when_it_has_lost_its_server_and_goes_on_when_it_is_back(b
         browser.open(server.address)
         browser.wait_for(f"location.port == {server.port} && {DRAWN}")
     browser.wait_for("document.querySelector('#state').dataset.level == 'unknown'")
-    assert "Below is what was known at" in browser.run("document.querySelector('#summary').innerText")
+    assert "shows what was known at" in browser.run("document.querySelector('#summary').innerText")
     assert browser.run(DRAWN)
     with PageServer(server.port):
         browser.wait_for("document.querySelector('h1').innerText == 'All is well'")

@@ -1,0 +1,82 @@
+/* The part "Queues": how many jobs each queue has. #queues/PATH looks below a path, and #queues/NAME?dead=1 shows
+ * the dead jobs of one queue. */
+
+import { Dialog } from "./dialog.js";
+import { button, make, table } from "./elements.js";
+import { count } from "./format.js";
+import { nothing } from "./notices.js";
+import { part, pathLinks } from "./part.js";
+import { may, send } from "./session.js";
+import { addressOf, keyText, nameText, query, valueText } from "./text.js";
+
+const PERIOD_MS = 2000;
+const COLUMNS = [["Queue", "keys"], ...["Waiting", "Delayed", "Claimed", "Dead"].map((state) => [state, "number"])];
+const DEAD_COLUMNS = [["Job", "words"], ["Attempts", "number"], ["Last error", "words"]];
+
+export const { show, hide } = part(({ key, parameters: { dead, after } }) => (dead
+  ? {
+      periodMs: PERIOD_MS,
+      path: () => `api/queues/dead${query({ name: key, after })}`,
+      head: () => make("h2", {}, "Dead jobs of ", keyText(key)),
+      view: (answer) => deadJobs(key, after, answer),
+    }
+  : {
+      periodMs: PERIOD_MS,
+      path: () => `api/queues${query({ path: key })}`,
+      head: () => [make("h2", {}, "Queues", key && [" below ", keyText(key)]), pathLinks("queues", key)],
+      view: queues,
+    }));
+
+const jobs = (number) => (number === 1 ? "1 job" : `${count(number)} jobs`);
+
+function queues(answer) {
+  const row = ({ name, waiting, delayed, claimed, dead }) => ({
+    key: name,
+    cells: [
+      keyText(name), count(waiting), count(delayed), count(claimed),
+      dead ? make("a", { href: addressOf(name, { dead: 1 }, "queues") }, count(dead)) : "0",
+    ],
+  });
+  return [
+    answer.queues.length ? table("Queues", COLUMNS, answer.queues.map(row)) : nothing(answer, "No queue has jobs here."),
+    make("p", { class: "quiet" },
+      "A queue without jobs is not listed. An address that ends like ", make("code", {}, "#queues/app"), " shows those below one path."),
+  ];
+}
+
+function deadJobs(name, after, answer) {
+  if (!answer.jobs.length) return nothing(answer, after ? "No further job is dead." : "This queue has no dead jobs.");
+  const mayRetry = may.writePath(name);
+  const row = ({ id, attempts, error, is_claimed: isClaimed }) => ({
+    key: id,
+    cells: [
+      [nameText(id), isClaimed && make("span", { class: "message" }, "claimed by a worker")],
+      attempts ? count(attempts) : "–",
+      error ? make("bdi", { class: "value" }, valueText(error)) : "–",
+      ...(mayRetry ? [!isClaimed && retryButton("Retry", { name, id }, ["The job ", nameText(id), " goes"])] : []),
+    ],
+  });
+  return [
+    mayRetry && make("p", { class: "bar" },
+      retryButton("Retry all", { name, revision: answer.revision }, "Each job that is dead now, also on other pages, goes")),
+    table("Dead jobs", mayRetry ? [...DEAD_COLUMNS, ["Action"]] : DEAD_COLUMNS, answer.jobs.map(row)),
+    answer.more_after && make("p", {}, make("a", { href: addressOf(name, { dead: 1, after: answer.more_after }, "queues") }, "Show the next")),
+  ];
+}
+
+function retryButton(label, body, subject) {
+  const title = [`${label}: `, keyText(body.name)];
+  function confirm() {
+    const dialog = new Dialog();
+    async function run() {
+      const { moved, left, left_count: leftCount, is_cut: isCut } = await send("api/queues/retry", body);
+      const words = `Retried ${jobs(moved)}.${isCut ? " That is the most at once: retry again for the others." : ""}`;
+      dialog.finish(words);
+      if (!leftCount) return;
+      const reasons = left.map(([id, why]) => make("li", {}, nameText(id), ` ${why}`));
+      new Dialog().step({ title, content: [make("p", {}, `${words} Not retried: ${jobs(leftCount)}.`), make("ul", { class: "names" }, reasons)] });
+    }
+    dialog.step({ title, content: make("p", {}, subject, " back into the queue, with fresh attempts."), action: label, run });
+  }
+  return button(label, confirm);
+}

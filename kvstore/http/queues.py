@@ -1,0 +1,77 @@
+"""Queues for the page: their counts, their dead jobs, and the retry of those.
+
+May know: the client, and the upkeep of queues, which `assent queue` uses, too.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from starlette.routing import Route
+
+from kvstore.client import AsyncClient
+from kvstore.http import gaps
+from kvstore.http.answers import Action, Found, Given, text_of
+from kvstore.http.lease_listing import Reading
+from kvstore.http.past_reader import PastReader
+from kvstore.http.read_routes import Question, route
+from kvstore.http.shared_readings import SharedReadings
+from kvstore.recipes import queue_upkeep
+
+MAX_QUEUES: Final = 200  # in one answer
+MAX_RETRIED: Final = 10_000  # by one request, which must end before its connection does
+
+
+class Queues:
+    """Those of one visitor. The counts need the names of all jobs, so requests share their readings."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._readings = SharedReadings(self._read)
+
+    def routes(self) -> list[Route]:
+        return [route("queues", self._list, needs_leader=True), route("queues/dead", self._dead)]
+
+    def actions(self) -> dict[str, Action]:
+        return {"queues/retry": self._retry}
+
+    async def _read(self, path: bytes) -> tuple[list[queue_upkeep.QueueRow], bool]:
+        return await self._client.lowlevel.run(queue_upkeep.list_queues(path, MAX_QUEUES))
+
+    async def _list(self, asked: Question, _: Reading) -> Found:
+        """The queues at and below `path`."""
+        (rows, is_cut), gap = await self._readings.of(asked.key("path")).result()
+        cut = is_cut and gaps.cut(f"these are only {MAX_QUEUES} of the queues. A longer path shows others")
+        return {"queues": [row._asdict() | {"name": text_of(row.name)} for row in rows], "gaps": [gap, cut]}
+
+    async def _dead(self, asked: Question, reading: Reading) -> Found:
+        """The dead jobs of the queue `name` that follow the key `after`."""
+        steps = queue_upkeep.dead_jobs(_name(asked.key("name")), asked.key("after"))
+        page = await PastReader(self._client, reading).run(steps)
+        jobs = [job._asdict() | {"id": text_of(job.id)} for job in page.jobs]
+        return {"jobs": jobs, "more_after": text_of(page.after), "revision": page.revision}
+
+    async def _retry(self, given: Given) -> Found:
+        """Retries the job `id`, or else all jobs that were dead at the `revision` that the user has seen."""
+        name = _name(given.data("name"))
+        if given.has("id"):
+            steps = queue_upkeep.retry(name, [given.data("id")])
+        else:
+            steps = queue_upkeep.retry_all(name, until_revision=given.get("revision", int), most=MAX_RETRIED)
+        try:
+            retried = await self._client.lowlevel.run(steps)
+        finally:
+            self._readings.forget()
+        left = [[text_of(job_id), why] for job_id, why in retried.left.items()]
+        return {
+            "moved": retried.moved,
+            "left": left,
+            "left_count": retried.left_count,
+            "is_cut": retried.is_cut,
+        }
+
+
+def _name(given: bytes) -> bytes:
+    if not given.rstrip(b"/"):
+        raise ValueError("name: a queue needs a name")
+    return given.rstrip(b"/")
