@@ -18,8 +18,8 @@ from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, PermissionDenied, TooLarge
-from kvstore.protocol.recipes import CLAIM, QueueNames, is_job_id
-from kvstore.recipes.queue_keys import MAX_JOB_BYTES, QueueKeys, death_of
+from kvstore.protocol.recipes import CLAIM, QueueNames, death_of, is_job_id
+from kvstore.recipes.queue_keys import MAX_JOB_BYTES, QueueKeys
 from kvstore.recipes.recipe_base import commit, read
 
 PAGE_NAMES: Final = 5000  # of one read in the search for queues
