@@ -237,10 +237,10 @@ def test_a_job_that_becomes_free_before_the_bookmark_comes_first(compacts):
     assert [taken(log)[0] for _ in range(3)] == [b"urgent", b"v", b"free"]
 
 
-@pytest.mark.parametrize("swept", range(40, 100, 3))
+@pytest.mark.parametrize("swept", range(90, 170, 4))
 def test_a_bookmark_misses_no_job_wherever_a_sweep_has_stopped(swept):
     log = behind_claimed_jobs(20)
-    assert taken(log) and taken(log) and log.do(take(log.lease()))[0] == NO_JOB
+    assert all(taken(log) for _ in range(20)) and log.do(take(log.lease()))[0] == NO_JOB
     log.do(enqueue(b"a", b"b", b"c", b"d", b"e", priority=0))
     log.put(b"/later")
     store = log.machine.store
