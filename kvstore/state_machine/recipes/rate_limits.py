@@ -29,7 +29,8 @@ class RateLimits(Writer):
         """Returns the time of the turn, or 0 if it is too far away, and the milliseconds until then."""
         record, now = self._state.store.get(key), self._now_ms
         lease = 0 if record is None else record[LEASE]
-        is_users = lease != 0 and not self._leases.is_idle(lease)  # a program's lease stays
+        # A program's lease stays. So does a key without one, since its writers may have any period.
+        is_users = record is not None and not self._leases.is_idle(lease)
         kept_ms = 0 if is_users else 1000 * self._state.leases.ttl_seconds(lease)
         old, wait_ms = b"" if record is None else record[VALUE], wait_ms if takes else -1
         try:

@@ -116,3 +116,17 @@ def test_a_flood_is_refused_without_a_second_look_for_each_caller(cluster, used)
             assert 200 <= len(calls) < 250
 
     asyncio.run(main())
+
+
+def test_a_key_with_another_value_is_named(face):
+    client = face.client()
+    face.do(client.put, "/rate", "abc")
+    with pytest.raises(ValueError, match="/rate is not of this recipe"):
+        face.do(RateLimit(client, "/rate", 1).acquire)
+
+
+def test_a_key_without_a_lease_gets_none_since_its_writer_may_have_a_longer_period(face):
+    client = face.client()
+    face.do(client.put, "/rate", f"-2 {round(time.time() * 1000)}")
+    assert face.do(RateLimit(client, "/rate", 100).acquire)
+    assert not face.do(client.get, "/rate").lease

@@ -170,3 +170,42 @@ def test_a_missed_turn_hides_no_turn_of_a_client_with_a_shorter_period(world):
     world.run(1)
     quick.do(other.acquire)
     assert world.finish(task) == [True] and world.now() >= first + 3
+
+
+def test_a_far_client_does_not_lose_the_turn_for_which_it_has_slept(world):
+    world.patch.setattr("tests.harness.client_world.DELAY_SECONDS", (0.07, 0.08))
+    far, other = world.program(), world.program()
+    assert other.do(RateLimit(other.client, "/it", 1, 3).acquire)
+    task = far.start(RateLimit(far.client, "/it", 1, 3, wait_seconds=5).acquire)
+    world.run(1.5)
+    behind = other.start(RateLimit(other.client, "/it", 1, 3).acquire)
+    assert world.finish(task, behind) == [True, True]
+
+
+def test_the_callers_of_a_client_get_their_turns_in_order(world):
+    program, begun = world.program(), []
+    rate = RateLimit(program.client, "/it", 10, 0.1)
+
+    async def call(number):
+        async with rate:
+            begun.append(number)
+
+    tasks = []
+    for number in range(300):
+        tasks.append(program.start(call, number))
+        world.run(0.003)
+    world.finish(*tasks)
+    assert max(number - place for place, number in enumerate(begun)) < 10
+
+
+def test_a_caller_is_refused_at_once_if_those_before_it_want_the_turns_in_its_reach(world):
+    program = world.program()
+    rate, tasks = RateLimit(program.client, "/it", 4, 8), []
+    for pause in (0.3, 3.7, 0, 2.5):
+        program.do(rate.acquire)
+        world.run(pause)
+    for _ in range(4):
+        tasks.append(program.start(lambda: rate.acquire(wait_seconds=2)))
+        world.run(0.05)
+    assert [task.done() for task in tasks] == [False, False, True, True]
+    assert world.finish(*tasks) == [True, True, False, False]

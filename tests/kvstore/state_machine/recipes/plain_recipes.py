@@ -101,7 +101,8 @@ class PlainRecipes:
         if has_turn := takes and turn - now <= wait_ms:
             rate.add(turn, now, kept_ms)
         if has_turn or any(changes):
-            lease = self.kept_lease(lease) or self._idle_lease(max(kept_ms, turn - now + period))
+            if lease in IDLE_LEASES or key not in self._records:
+                lease = self._idle_lease(max(kept_ms, turn - now + period))
             self._store.commit({key: (rate.value(), lease)})
         self.refused_rates += takes and not has_turn
         return turn if has_turn else 0, turn - now
