@@ -60,9 +60,15 @@ export class Hold {
     throw naming(reason, this.operation, this.name, { mayHaveApplied: true, cause: cause ?? reason.cause });
   }
 
-  /** From now on, `signal` stays as it is. To the guard, the end of one's own key looks like its loss. */
+  /** From now on, only `end` aborts `signal`. To the guard, the end of one's own key looks like its loss. */
   mute(): void {
     for (const stopListening of this.#listeners) stopListening();
+  }
+
+  /** Stops what the work has left running, which must not go on beside the next holder. */
+  end(why: string): void {
+    this.mute();
+    this.#stop.abort(new AssentError(LOST[this.operation][0], why));
   }
 
   isOwn(record: WireRecord): boolean {

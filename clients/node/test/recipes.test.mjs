@@ -47,8 +47,36 @@ test("jobs come by priority and once, and the end of one's own claim is no loss"
   assert.deepEqual([[...first.value], second.value, second.id, second.attempt], [[255], "late", late.id, 1]);
   await assert.rejects(client.take("/q", assert.fail, { timeoutMs: 2000 }), { code: "queue_empty" });
   await until(async () => (await keysOf(client, "/q/")).join() === "/q/once/a");
-  await client.close();
-  assert(!first.signal.aborted && !second.signal.aborted);
+});
+
+for (const [what, hold, code] of [
+  ["lock", (client, work) => client.lock("/ends/lock", work), "lock_lost"],
+  ["slot", (client, work) => client.lock("/ends/slot", work, { size: 2 }), "lock_lost"],
+  ["job", (client, work) => client.enqueue("/ends/q", "").then(() => client.take("/ends/q", work)), "job_lost"],
+]) {
+  test(`the signal of a ${what} aborts when its work has returned or thrown`, async (t) => {
+    const client = await clientOf(t, cluster);
+    let signal = await hold(client, (held) => held.signal);
+    assert.equal(signal.reason?.code, code);
+    const work = (held) => {
+      signal = held.signal;
+      return failing();
+    };
+    await assert.rejects(hold(client, work), RangeError);
+    assert.equal(signal.reason?.code, code);
+  });
+}
+
+test("the signal of a job that is given back lasts until its work has ended", async (t) => {
+  const client = await clientOf(t, cluster);
+  await client.enqueue("/lasts", "");
+  const signal = await client.take("/lasts", async ({ giveBack, signal }) => {
+    await giveBack();
+    await client.take("/lasts", () => {});
+    signal.throwIfAborted();
+    return signal;
+  });
+  assert(signal.aborted);
 });
 
 test("waiting workers share the jobs, also large and delayed ones", async (t) => {
