@@ -24,6 +24,7 @@ from kvstore.client.steps import Steps
 from kvstore.errors import Compacted, PermissionDenied
 from kvstore.protocol import history
 from kvstore.protocol.key_paths import is_at_or_below
+from kvstore.protocol.recipes import IDLE_LEASES
 
 Found = TypeVar("Found")
 Named = TypeVar("Named")
@@ -97,12 +98,17 @@ def differences(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> list[
 
 
 def is_same(one: KeyValue | None, other: KeyValue | None) -> bool:
-    """Whether both are absent, or are known to have the same value and lease."""
+    """Whether both are absent, or are known to have the same value and holder."""
     if one is None or other is None:
         return one is other
     if history.is_purged(one) or history.is_purged(other):
         return one.mod_revision == other.mod_revision
-    return one.value == other.value and one.lease == other.lease
+    return one.value == other.value and holder_of(one) == holder_of(other)
+
+
+def holder_of(record: KeyValue) -> int:
+    """Returns the key's lease, or 0 for a lease of nobody, which only removes an idle rate limit or mark."""
+    return 0 if record.lease in IDLE_LEASES else record.lease
 
 
 class Past(Generic[Found, Named, Listed]):
