@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.protocol import KeyValue, recipes
 from kvstore.protocol.fields import CREATE_REVISION, KEY, VALUE, VERSION
-from kvstore.protocol.recipes import CLAIM, TIME_DIGITS, QueueNames, time_digits
+from kvstore.protocol.recipes import CLAIM, SMALL_JOB_BYTES, TIME_DIGITS, QueueNames, time_digits
 from kvstore.protocol.unpacking import Refused
 from kvstore.protocol_codes import IGNORE_VALUE
 from kvstore.state_machine.recipes.jobs import FreeJobs, claims_of, delayed_jobs
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 MOVED_JOBS: Final = 1000  # by one TAKE
 MOVED_BYTES: Final = 1_500_000  # of their keys and values, as in a client's transaction. One job always moves
-SMALL_JOB_BYTES: Final = 256
 _MAX_TRIED: Final = 1 << 53  # a result holds only 64 bits
 _MAX_NOTE_BYTES: Final = 8192
 
