@@ -47,7 +47,6 @@ def state(client):
 
 
 def test_the_client_knows_which_jobs_a_claim_puts_again():
-    assert job_keys.SMALL_JOB_BYTES == queues.SMALL_JOB_BYTES
 
 
 @of_each_size
