@@ -50,7 +50,7 @@ def jobs_routes(client: AsyncClient) -> list[Route]:
         jobs, gap = await readings.of(path).result()
         cut = None
         if len(jobs) > MAX_JOBS:  # otherwise they stay in the order of their names, so that no row moves
-            cut = gaps.cut(f"these are {MAX_JOBS} of {len(jobs)} jobs, overdue and failed ones first")
+            cut = gaps.cut(f"these are {MAX_JOBS} of {len(jobs)} jobs, overdue and failed ones first", "jobs")
             jobs = _urgent_first(jobs)
         return {"path": text_of(path), "jobs": [job.as_json() for job in jobs], "gaps": [gap, cut]}
 

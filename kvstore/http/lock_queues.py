@@ -18,9 +18,10 @@ from kvstore.client.locks.contenders import READERS, find_all, is_directly_in, l
 from kvstore.http import gaps
 from kvstore.http.key_search import name_pages, readable_spans
 from kvstore.http.lease_listing import Reading, read_leases
-from kvstore.http.own_rights import OwnRights
+from kvstore.http.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.past_reader import PastReader
 from kvstore.http.recipe_places import is_lock
+from kvstore.recipes.queue_upkeep import is_shared_lease
 
 MAX_LEASES: Final = 5000  # that are searched for the keys of contenders
 MAX_KEYS: Final = 100  # of one lease: a lock has a lease of its own, so others are for other things
@@ -30,10 +31,16 @@ MAX_REMEMBERED: Final = 10_000
 REST: Final = 20  # a result is reused for this many times its search time: thousands of leases cost a lot
 _HIDDEN: Final = gaps.rights(
     "some keys with a lease are hidden from you, and so are the locks among them. The right to read their "
-    "paths shows them"
+    "paths shows them",
+    "locks",
 )
 _OWN_PATHS: Final = gaps.rights(
-    "only locks below the paths that you may read are shown. The right “operate” finds the others"
+    "only locks below the paths that you may read are shown. The right “operate” finds the others", "locks"
+)
+_UNKNOWN_PATHS: Final = gaps.rights(
+    f"{UNKNOWN_PATHS}. An address that ends like #locks/app/lock shows one lock, and the right “operate” "
+    "finds all",
+    "locks",
 )
 
 
@@ -87,13 +94,15 @@ class LockQueues:
         return found
 
     async def _by_leases(self, reading: Reading) -> Found:
-        leases = (await self._client.leases(**reading)).ids
+        ids = (await self._client.leases(**reading)).ids
+        leases = [each for each in ids if not is_shared_lease(each)]  # those have no contender
         seen = await read_leases(self._client, leases[:MAX_LEASES], MAX_KEYS, reading)
         names = {lock_of(key, lease.id) for lease in seen for key in lease.keys or ()}
         unread = len(leases[MAX_LEASES:]) + sum(lease.key_count > MAX_KEYS for lease in seen)
         cut = gaps.cut(
             f"locks may be missing: {unread} of {len(leases)} leases were not searched. The page searches "
-            f"{MAX_LEASES} leases of up to {MAX_KEYS} keys"
+            f"{MAX_LEASES} leases of up to {MAX_KEYS} keys",
+            "locks",
         )
         is_hidden = any(lease.is_hidden for lease in seen)
         return Found(sorted(names - {b""}), [cut if unread else None, _HIDDEN if is_hidden else None])
@@ -101,13 +110,14 @@ class LockQueues:
     async def _by_keys(self, reading: Reading) -> Found:
         names, count, cut = set[bytes](), 0, None
         spans = [*readable_spans(await self._rights.read(reading))]
+        narrowed = _UNKNOWN_PATHS if self._rights.has_unknown_paths else _OWN_PATHS
         async for page in name_pages(PastReader(self._client, reading), spans):
             names.update(lock_of(item.key, item.lease) for item in page.items if item.lease)
             count += len(page.items)
             if count >= MAX_NAMES:
-                cut = gaps.cut(f"locks may be missing: only the first {count} keys were searched")
+                cut = gaps.cut(f"locks may be missing: only the first {count} keys were searched", "locks")
                 break
-        return Found(sorted(names - {b""}), [_OWN_PATHS, cut])
+        return Found(sorted(names - {b""}), [narrowed, cut])
 
     async def read_some(
         self, names: list[bytes], most: int, reading: Reading, *, is_named: bool
@@ -127,7 +137,7 @@ class LockQueues:
             queues = await asyncio.gather(*map(read, names[:room]))
             locks += [each for each in queues if each and each.size]
             names, hidden = names[room:], _HIDDEN if None in queues else hidden
-        cut = gaps.cut(f"these are the first {len(locks)} of up to {len(locks) + len(names)} locks")
+        cut = gaps.cut(f"these are the first {len(locks)} of up to {len(locks) + len(names)} locks", "locks")
         return locks, [hidden, cut if names else None]
 
     async def _read(self, name: bytes, reading: Reading) -> Queue:

@@ -61,7 +61,8 @@ async def _revoke(client: AsyncClient, lease: int, digest: str) -> Found:
     """`digest` stands for the keys that the user has seen. A revoke has no condition, so a key that is put
     between this check and the revoke ends unseen."""
     if any(seen.digest != digest for seen in await read_leases(client, [lease], MAX_KEYS, _READING)):
-        raise Refusal(409, "keys_changed", "the lease has other keys now, so it was not ended")
+        way_out = f"If its keys keep changing, end it with `assent lease revoke {lease}`"
+        raise Refusal(409, "keys_changed", f"the lease has other keys now, so it was not ended. {way_out}")
     await client.revoke_lease(lease)
     return {}
 
@@ -103,7 +104,8 @@ def users_routes(client: AsyncClient, user: str, rights: Sequence[Right]) -> lis
         found: UserList
         found, limits = await client.lowlevel.ask(call, reading["timeout_seconds"])
         users = [_user(each, limits.get(each.name, Limits())) for each in found.users]
-        return {"users": users, "gaps": [name and gaps.rights("only the right “admin” shows other users")]}
+        hidden = name and gaps.rights("only the right “admin” shows other users", "users")
+        return {"users": users, "gaps": [hidden]}
 
     async def answer(_: Question, reading: Reading) -> Found:
         if rights and not any(right.allows & ADMINISTERS for right in rights):

@@ -13,6 +13,7 @@ from kvstore.client import AsyncClient
 from kvstore.http import gaps
 from kvstore.http.answers import Action, Found, Given, text_of
 from kvstore.http.lease_listing import Reading
+from kvstore.http.own_rights import OwnRights
 from kvstore.http.past_reader import PastReader
 from kvstore.http.read_routes import Question, route
 from kvstore.http.shared_readings import SharedReadings
@@ -20,13 +21,16 @@ from kvstore.recipes import queue_upkeep
 
 MAX_QUEUES: Final = 200  # in one answer
 MAX_RETRIED: Final = 10_000  # by one request, which must end before its connection does
+_READING: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 10.0}
+_NARROWED: Final = gaps.rights(queue_upkeep.ONLY_PATHS, "queues")
 
 
 class Queues:
     """Those of one visitor. The counts need the names of all jobs, so requests share their readings."""
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, rights: OwnRights) -> None:
         self._client = client
+        self._rights = rights
         self._readings = SharedReadings(self._read)
 
     def routes(self) -> list[Route]:
@@ -35,14 +39,19 @@ class Queues:
     def actions(self) -> dict[str, Action]:
         return {"queues/retry": self._retry}
 
-    async def _read(self, path: bytes) -> tuple[list[queue_upkeep.QueueRow], bool]:
-        return await self._client.lowlevel.run(queue_upkeep.list_queues(path, MAX_QUEUES))
+    async def _read(self, path: bytes) -> tuple[list[queue_upkeep.QueueRow], list[gaps.Gap | None]]:
+        """Asks first whether the user may read all keys: a refusal would be a line in the audit log."""
+        is_narrowed = not path and not await self._rights.reads_all(_READING)
+        steps = queue_upkeep.list_queues(b"/" if is_narrowed else path, MAX_QUEUES)
+        rows, is_cut = await self._client.lowlevel.run(steps)
+        cut = gaps.cut(f"these are only {MAX_QUEUES} of the queues. A longer path shows others", "queues")
+        return rows, [_NARROWED if is_narrowed else None, cut if is_cut else None]
 
     async def _list(self, asked: Question, _: Reading) -> Found:
         """The queues at and below `path`."""
-        (rows, is_cut), gap = await self._readings.of(asked.key("path")).result()
-        cut = is_cut and gaps.cut(f"these are only {MAX_QUEUES} of the queues. A longer path shows others")
-        return {"queues": [row._asdict() | {"name": text_of(row.name)} for row in rows], "gaps": [gap, cut]}
+        (rows, lacking), gap = await self._readings.of(asked.key("path")).result()
+        queues = [row._asdict() | {"name": text_of(row.name)} for row in rows]
+        return {"queues": queues, "gaps": [gap, *lacking]}
 
     async def _dead(self, asked: Question, reading: Reading) -> Found:
         """The dead jobs of the queue `name` that follow the key `after`."""

@@ -43,11 +43,12 @@ from kvstore.http.key_search import ALL_KEYS, keys_containing, readable_spans
 from kvstore.http.lease_listing import MAX_KEYS, Reading, SeenLease, read_leases
 from kvstore.http.lock_queues import LockQueues, Queue
 from kvstore.http.observation_types import SeenNode
-from kvstore.http.own_rights import OwnRights
+from kvstore.http.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.past_reader import Moment, PastReader
 from kvstore.http.problems import is_heard
 from kvstore.http.read_routes import Answer, Question, route
 from kvstore.http.recipe_places import is_lock
+from kvstore.recipes.queue_upkeep import is_shared_lease
 
 PAGE: Final = 200  # names or keys in one answer
 PAGE_LEASES: Final = 100
@@ -265,7 +266,8 @@ class _Store:
             if not (spans := [*readable_spans(await self._rights.read(reading))]):
                 raise
             keys, go_on_after = await search(spans)
-            gap = gaps.rights("only the keys that you may read were searched")
+            usual = "only the keys that you may read were searched"
+            gap = gaps.rights(UNKNOWN_PATHS if self._rights.has_unknown_paths else usual, "keys")
         found = {
             "keys": [*map(text_of, keys)],
             "more": bool(go_on_after),
@@ -298,7 +300,8 @@ class _Store:
         """Asks first whether the user may see the lease: a refusal would be a line in the audit log."""
         is_own = (await self._owners([lease], reading)).get(lease) == self._rights.user
         if not (is_own or await self._rights.operates(reading)):
-            return {"gaps": [gaps.rights("the time left on another user's lease needs the right “operate”")]}
+            why = "the time left on another user's lease needs the right “operate”"
+            return {"gaps": [gaps.rights(why, "remaining")]}
         info = await self._client.lease_info(lease, **reading)
         return {"remaining": _remaining(info.remaining_seconds, reading)}
 
@@ -392,14 +395,16 @@ class _Store:
         return {
             "at": now,
             "nodes": [_watch_figures(node, now) for node in nodes],
-            "gaps": [silence_of(nodes)],
+            "gaps": [silence_of(nodes, "nodes")],
         }
 
 
-def silence_of(nodes: Sequence[SeenNode]) -> gaps.Gap | None:
+def silence_of(nodes: Sequence[SeenNode], *fields: str) -> gaps.Gap | None:
     """Returns the gap of an answer to which each node adds its own figures."""
     silent = sorted(node.name or node.endpoint for node in nodes if not is_heard(node, time.time()))
-    return gaps.cut(f"the figures of silent nodes are missing: {', '.join(silent)}") if silent else None
+    if not silent:
+        return None
+    return gaps.cut(f"the figures of silent nodes are missing: {', '.join(silent)}", *fields)
 
 
 def _watch_figures(node: SeenNode, now: float) -> Found:
@@ -423,13 +428,14 @@ def _remaining(seconds: int | None, reading: Reading) -> int | None:
 def _hidden_keys(leases: Sequence[SeenLease]) -> gaps.Gap | None:
     if not any(lease.is_hidden for lease in leases):
         return None
-    return gaps.rights("the keys of a lease are named only if you have the right to read all of them")
+    return gaps.rights("the keys of a lease are named only if you have the right to read all of them", "keys")
 
 
 def _lease(lease: SeenLease, most_keys: int, owners: dict[int, str], reading: Reading) -> Found:
     return {
         "id": str(lease.id),
-        "owner": owners.get(lease.id),
+        "owner": None if is_shared_lease(lease.id) else owners.get(lease.id),  # the cluster names root
+        "is_shared": is_shared_lease(lease.id),
         "remaining": _remaining(lease.remaining_seconds, reading),
         "ttl": lease.ttl_seconds,
         "count": lease.key_count,

@@ -49,26 +49,30 @@ class _Usage:
 
     async def clients(self, _: Question, reading: Reading) -> Found:
         """Users, clients and the busiest paths of all nodes together, and the limits of users."""
-        limits, refused = await _unless_refused("limits", self._limits(reading))
+        limits, refused = await _unless_refused("limits", "limits", self._limits(reading))
         await self._observer.attend()
         cluster = self._client.cluster
         (nodes, lacking), (paths, paths_lacking) = await asyncio.gather(
-            self._ask_all("clients", cluster.clients), self._ask_all("busiest paths", cluster.busiest_paths)
+            self._ask_all("clients", cluster.clients, "users", "clients"),
+            self._ask_all("busiest paths", cluster.busiest_paths, "paths"),
         )
         clients = [{"node": node.node, **_plain(client)} for node in nodes for client in node.clients]
         clients.sort(key=lambda each: -each["reads"] - each["writes"] - each["refused"])
         shown, count = clients[:MAX_CLIENTS], len(clients) + sum(node.omitted for node in nodes)
-        cut = count > len(shown) and gaps.cut(f"these are the {len(shown)} busiest of {count} clients")
+        cut = count > len(shown) and gaps.cut(
+            f"these are the {len(shown)} busiest of {count} clients", "clients"
+        )
+        silence = silence_of(self._observer.nodes, "users", "clients", "paths")
         return {
             "users": [_plain(user) for user in sum_users(nodes)],
             "clients": shown,
             "paths": [_plain(path) for path in sum_paths(paths)],
             "limits": limits,
-            "gaps": [silence_of(self._observer.nodes), *lacking, *paths_lacking, cut, refused],
+            "gaps": [silence, *lacking, *paths_lacking, cut, refused],
         }
 
     async def _ask_all(
-        self, what: str, ask: Callable[..., Awaitable[Result]]
+        self, what: str, ask: Callable[..., Awaitable[Result]], *fields: str
     ) -> tuple[list[Result], list[gaps.Gap]]:
         """Returns the answers of the nodes that are not silent, and why some gave none."""
         answers, lacking = [], dict[str, gaps.Gap]()
@@ -79,9 +83,9 @@ class _Usage:
             except LimitExceeded:
                 raise
             except PermissionDenied as error:
-                lacking[""] = gaps.rights(f"the {what} are hidden: {error}")
+                lacking[""] = gaps.rights(f"the {what} are hidden: {error}", *fields)
             except AssentError as error:
-                lacking[name] = gaps.cut(f"the {what} of {name} are missing: {error}")
+                lacking[name] = gaps.cut(f"the {what} of {name} are missing: {error}", *fields)
 
         heard = [node for node in self._observer.nodes if is_heard(node, time.time())]
         await asyncio.gather(*(ask_one(node.name, node.endpoint) for node in heard))
@@ -101,12 +105,16 @@ class _Usage:
         reader = PastReader(self._client, reading)
         quotas: list[Quota] = await Quotas[Any, Any](lambda steps, _: reader.run(steps)).list()
         hidden = not await self._rights.operates(reading) and gaps.rights(
-            "only the quotas of paths that you may read are shown. The right “operate” shows all"
+            "only the quotas of paths that you may read are shown. The right “operate” shows all", "quotas"
         )
-        usage, refused = await _unless_refused("sizes", self._usage(asked.key("path") or b"/", reading))
+        usage, refused = await _unless_refused(
+            "sizes", "usage", self._usage(asked.key("path") or b"/", reading)
+        )
         cut = None
         if usage and usage["child_count"] > len(usage["children"]):
-            cut = gaps.cut(f"these are the {len(usage['children'])} largest of {usage['child_count']} names")
+            cut = gaps.cut(
+                f"these are the {len(usage['children'])} largest of {usage['child_count']} names", "usage"
+            )
         return {"usage": usage, "quotas": [*map(_plain, quotas)], "gaps": [refused, cut, hidden]}
 
     async def _usage(self, path: bytes, reading: Reading) -> Found:
@@ -123,8 +131,10 @@ def _plain(record: NamedTuple) -> Found:
     }
 
 
-async def _unless_refused(what: str, asked: Awaitable[Result]) -> tuple[Result | None, gaps.Gap | None]:
+async def _unless_refused(
+    what: str, field: str, asked: Awaitable[Result]
+) -> tuple[Result | None, gaps.Gap | None]:
     try:
         return await asked, None
     except PermissionDenied as error:
-        return None, gaps.rights(f"the {what} are hidden: {error}")
+        return None, gaps.rights(f"the {what} are hidden: {error}", field)

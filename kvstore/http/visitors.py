@@ -17,6 +17,7 @@ from kvstore.http.download import download_routes
 from kvstore.http.editing import editing_actions
 from kvstore.http.jobs import jobs_routes
 from kvstore.http.operating import operating_actions, users_routes
+from kvstore.http.own_rights import OwnRights
 from kvstore.http.plans import plan_actions
 from kvstore.http.queues import Queues
 from kvstore.http.store_as_json import ObserverView, store_routes
@@ -33,7 +34,7 @@ class Visitor:
         self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right] = ()
     ) -> None:
         self.rights = rights
-        queues = Queues(client)
+        queues = Queues(client, OwnRights(client, user, rights))
         routes = [
             *store_routes(client, observer, user=user, rights=rights),
             *changes_routes(client, user=user, rights=rights),

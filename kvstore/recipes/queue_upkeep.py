@@ -17,8 +17,8 @@ from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
-from kvstore.errors import AssentError, PermissionDenied, TooLarge
-from kvstore.protocol.recipes import CLAIM, QueueNames, death_of, is_job_id
+from kvstore.errors import AssentError, TooLarge
+from kvstore.protocol.recipes import CLAIM, IDLE_LEASES, QueueNames, death_of, is_job_id
 from kvstore.recipes.queue_keys import MAX_JOB_BYTES, QueueKeys
 from kvstore.recipes.recipe_base import commit, read
 
@@ -31,6 +31,11 @@ CLAIMED: Final = "is claimed by a worker"
 NOT_DEAD: Final = "is no dead job of this queue"
 IN_QUEUE: Final = "is in the queue already"
 TOO_LARGE: Final = "is too large to be moved: take it from the queue of dead jobs"
+
+# For a user who has asked for all queues, and gets those below "/".
+ONLY_PATHS: Final = (
+    "only the keys below / were searched. The right to read all keys also finds queues without a first slash"
+)
 
 _MOVE_KEYS: Final = 12  # how often the move of a job names a key of that job
 
@@ -77,17 +82,17 @@ class Retried:
             self.left[job_id] = reason
 
 
+def is_shared_lease(lease: int) -> bool:
+    """Whether the marks of jobs and the keys of rate limits share this lease, which belongs to nobody."""
+    return lease in IDLE_LEASES
+
+
 def list_queues(path: bytes, most: int) -> Steps[tuple[list[QueueRow], bool]]:
     """Returns up to `most` queues at and below a path, and whether there are more.
 
-    An empty path stands for all keys that the user may read as a whole. A queue without jobs has no keys.
+    An empty path stands for all keys, also those without a first slash. A queue without jobs has no keys.
     """
-    try:
-        names = yield from _names(path.rstrip(b"/") + b"/" if path else b"", most)
-    except PermissionDenied:
-        if path:
-            raise
-        names = yield from _names(b"/", most)
+    names = yield from _names(path.rstrip(b"/") + b"/" if path else b"", most)
     rows = []
     for name in sorted(names)[:most]:
         counts = yield from QueueKeys(name).count()

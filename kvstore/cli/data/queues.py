@@ -12,6 +12,7 @@ import click
 from kvstore.cli import ListsByDefault, exit_codes, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
+from kvstore.errors import PermissionDenied
 from kvstore.this_system import bytes_of
 
 MAX_QUEUES = 10_000  # of one list
@@ -38,7 +39,14 @@ def list_queues(invocation: Invocation, path: str | None) -> None:
     from kvstore.recipes import queue_upkeep
 
     with invocation.client() as client:
-        rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(key_bytes(path or ""), MAX_QUEUES))
+        try:
+            rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(key_bytes(path or ""), MAX_QUEUES))
+        except PermissionDenied:
+            if path:
+                raise
+            path = "/"
+            rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(b"/", MAX_QUEUES))
+            output.say(f"assent: {queue_upkeep.ONLY_PATHS}")
     if invocation.write_out == "json":
         output.write_json({"queues": [row._asdict() | {"name": output.json_bytes(row.name)} for row in rows]})
     elif not rows:

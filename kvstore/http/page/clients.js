@@ -2,7 +2,7 @@
 
 import { command, make, table } from "./elements.js";
 import { bytes, count } from "./format.js";
-import { nothing } from "./notices.js";
+import { isComplete, nothing } from "./notices.js";
 import { part } from "./part.js";
 import { keyText, nameText, searchAddress, userText } from "./text.js";
 
@@ -51,7 +51,7 @@ function paths(answer) {
   });
   return section("Busiest paths", all.length
     ? [table("Busiest paths", PATH_COLUMNS, all.map(row)), make("p", { class: "quiet" }, "Estimated from samples.")]
-    : nothing(answer, "No path is busy."));
+    : nothing(answer, "paths", "No path is busy."));
 }
 
 function clients({ clients: some }) {
@@ -84,5 +84,8 @@ function limits(answer) {
   });
   return section("Limits", all.length
     ? table("Limits", LIMIT_COLUMNS, all.map(row))
-    : [nothing(answer, "No user has a limit. This command sets one:"), !answer.gaps && command("assent user limit NAME --requests-per-second 1000")]);
+    : [
+        nothing(answer, "limits", "No user has a limit. This command sets one:"),
+        isComplete(answer, "limits") && command("assent user limit NAME --requests-per-second 1000"),
+      ]);
 }

@@ -76,7 +76,7 @@ async function unlessConflict(sent) {
 class Edit {
   dialog = new Dialog(() => this.#field?.differsFrom(this.#base?.value ?? "") ?? false);
   #key = "";
-  #name = null; // for a new key: {fixed, input}
+  #name = null; // for a new key: {fixed, input, folder}
   #base = null; // the record that the edit replaces; null: the key does not exist
   #field = null;
   #message = messageField();
@@ -110,7 +110,7 @@ class Edit {
       if (!fixed && data?.startsWith("/") && input.selectionStart === beginning.length) input.value = "";
     };
     input.addEventListener("beforeinput", replace, { once: true });
-    this.#name = { fixed, input };
+    this.#name = { fixed, input, folder: beginning.replace(/[^/]*$/, "") };
     this.begin("", null);
   }
 
@@ -145,14 +145,14 @@ class Edit {
     const checked = isText(value) || length <= MAX_BEFORE ? await consult("api/keys/check", { key, value, before }) : {};
     const [messageLabel, message] = this.#message;
     const size = bytes(length);
-    const doubt = this.#name && doubtAbout(key);
+    const doubts = this.#name ? doubtAbout(key, this.#name.folder) : [];
     this.dialog.step({
       title: [base ? "Save " : "Create ", keyText(key)],
       content: [
         checked.warning && warning(`This is not valid ${checked.format.toUpperCase()}: `, nameText(checked.warning)),
         differenceView(base?.value ?? null, value, { isExact: true }),
         make("p", { class: "quiet" }, base ? `${size} will replace the ${bytes(base.size)} of revision ${base.revision}.` : `The value has ${size}.`),
-        doubt && question(doubt, "Use this name all the same"),
+        doubts.length > 0 && question(doubts, "Use this name all the same"),
         leaseGuard(base, "Change"),
         this.#losesLease(base) && question(TTL_GONE, "Save it without a TTL"),
         messageLabel,

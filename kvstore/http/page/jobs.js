@@ -33,7 +33,7 @@ const unixTime = (text) => Date.parse(text) / 1000;
 function jobs(answer) {
   const { jobs: shown } = answer;
   if (!shown.length) {
-    return nothing(answer,
+    return nothing(answer, "jobs",
       "There is no job here. ", code("assent cron"), " and the recipe ", code("Schedule"), " make them. ",
       "An address that ends like ", code("#jobs/app/jobs"), " shows the jobs below another path.");
   }

@@ -12,7 +12,7 @@ import { keyText, query, userText } from "./text.js";
 /** `path` and `body` are those of the request. `notes` stand before the keys, and `done` is what to say afterwards. */
 export function endLease(id, { title, action, path, body, notes, done }) {
   const dialog = new Dialog();
-  async function show(hasChanged) {
+  async function show(refused) {
     const answer = await ask(`api/leases/keys${query({ id })}`);
     if (!answer.lease) {
       dialog.step({ title, content: [gapsView(answer), make("p", {}, `Lease ${id} has ended already.`)] });
@@ -20,7 +20,7 @@ export function endLease(id, { title, action, path, body, notes, done }) {
     }
     const { owner, count, keys, digest } = answer.lease;
     const content = [
-      hasChanged && refusal({ message: "the lease has other keys now, so it was not ended. This is the new list" }),
+      refused && refusal({ message: `${refused.message}. This is the new list` }),
       gapsView(answer),
       make("p", {},
         `This ends lease ${id}`, owner && [" of the user ", userText(owner)], `, and deletes ${keyCount(count)}. `,
@@ -35,10 +35,10 @@ export function endLease(id, { title, action, path, body, notes, done }) {
       await send(path, { ...body, digest });
     } catch (error) {
       if (error.reason !== "keys_changed") throw error;
-      await show(true);
+      await show(error);
       return;
     }
     dialog.finish(done);
   }
-  dialog.load(title, () => show(false));
+  dialog.load(title, () => show(null));
 }

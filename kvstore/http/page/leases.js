@@ -12,6 +12,8 @@ const PERIOD_MS = 2000;
 const COLUMNS = [
   ["Lease"], ["User"], ["Left", "number"], ["Renewed for", "number"], ["Keys", "number"], ["Their names", "keys"],
 ];
+const SHARED = "Rate limits and the marks of jobs share this lease. Each use renews it, and it removes their keys once they are idle.";
+const SHARED_WARNING = "This resets all rate limits that share the lease. A job whose mark it deletes can be put a second time.";
 
 export const { show, hide } = part(({ key, parameters: { after } }) => {
   const id = key.slice(1);
@@ -25,11 +27,12 @@ export const { show, hide } = part(({ key, parameters: { after } }) => {
 
 function allLeases(answer) {
   const { leases, count: total, more_after } = answer;
-  if (!total) return nothing(answer, "There are no leases.");
+  if (!total) return nothing(answer, "leases", "There are no leases.");
   const row = (lease) => {
     const { id, owner, remaining, ttl, count: keyCount, keys } = lease;
     const link = make("a", { href: `#leases/${id}` }, id);
-    const cells = [link, userText(owner), known(remaining, duration), duration(ttl), count(keyCount), someKeys(keys, keyCount)];
+    const user = lease.is_shared ? "shared by rate limits and marks of jobs" : userText(owner);
+    const cells = [link, user, known(remaining, duration), duration(ttl), count(keyCount), someKeys(keys, keyCount)];
     return { key: id, cells: may.endLease() ? [...cells, endButton(lease)] : cells };
   };
   return [
@@ -46,10 +49,10 @@ function someKeys(keys, total) {
   return [links.flatMap((link, at) => (at ? [", ", link] : [link])), more];
 }
 
-function endButton({ id }) {
+function endButton({ id, is_shared: isShared }) {
   const end = () => endLease(id, {
     title: `End lease ${id}`,
-    notes: make("p", {}, "Its locks go to those who wait."),
+    notes: isShared ? make("p", { class: "refusal" }, SHARED_WARNING) : make("p", {}, "Its locks go to those who wait."),
     action: "End the lease",
     path: "api/leases/end",
     body: { id },
@@ -60,11 +63,12 @@ function endButton({ id }) {
 
 function oneLease(answer) {
   const { lease } = answer;
-  if (!lease) return nothing(answer, "This lease has ended, or never existed.");
+  if (!lease) return nothing(answer, "lease", "This lease has ended, or never existed.");
   return [
     make("p", {},
       lease.owner && ["It belongs to ", userText(lease.owner), ". "],
-      `Time left: ${known(lease.remaining, duration)}. Its owner can renew it for another ${duration(lease.ttl)}.`),
+      `Time left: ${known(lease.remaining, duration)}. `,
+      lease.is_shared ? SHARED : `Its owner can renew it for another ${duration(lease.ttl)}.`),
     may.endLease(lease.owner) && make("p", { class: "further" }, endButton(lease)),
     make("h3", {}, lease.count === 1 ? "1 key ends with it" : `${count(lease.count)} keys end with it`),
     make("ul", { class: "names" },

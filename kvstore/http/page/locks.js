@@ -24,7 +24,7 @@ export const { show, hide } = part(({ key: name }) => ({
 }));
 
 function allLocks(answer) {
-  if (!answer.locks.length) return nothing(answer, "Nobody holds a lock or leads an election.");
+  if (!answer.locks.length) return nothing(answer, "locks", "Nobody holds a lock or leads an election.");
   const row = ({ name, contenders: [first], count: places, holders, since }) => ({
     key: name,
     cells: [
@@ -67,7 +67,7 @@ function freeButton(name, { token, says, lease }, holders) {
 
 function oneLock(answer) {
   const [lock] = answer.locks;
-  if (!lock) return nothing(answer, "Nobody holds this lock or waits for it.");
+  if (!lock) return nothing(answer, "locks", "Nobody holds this lock or waits for it.");
   const { name, contenders, holders } = lock;
   const mayFree = (contender, at) => at < holders && may.endLease(contender.owner);
   const hasActions = contenders.some(mayFree);

@@ -23,7 +23,12 @@ export function gapsView(...answers) {
     [...kinds].map(([message, kind]) => make("li", { "data-kind": kind }, sentence({ message }))));
 }
 
-/** The words that say there is nothing. An answer with gaps cannot know that. */
-export function nothing({ gaps }, ...words) {
-  return make("p", {}, gaps ? "None can be shown, but there may be some." : words);
+/** Whether this field of an answer is current and complete. A stale gap concerns all fields. */
+export function isComplete({ gaps = [] }, field) {
+  return !gaps.some(({ kind, fields }) => kind === "stale" || fields.includes(field));
+}
+
+/** The words that say that a field of an answer has nothing. With a gap in that field, nobody knows that. */
+export function nothing(answer, field, ...words) {
+  return make("p", {}, isComplete(answer, field) ? words : "None can be shown, but there may be some.");
 }

@@ -38,14 +38,14 @@ function queues(answer) {
     ],
   });
   return [
-    answer.queues.length ? table("Queues", COLUMNS, answer.queues.map(row)) : nothing(answer, "No queue has jobs here."),
+    answer.queues.length ? table("Queues", COLUMNS, answer.queues.map(row)) : nothing(answer, "queues", "No queue has jobs here."),
     make("p", { class: "quiet" },
       "A queue without jobs is not listed. An address that ends like ", make("code", {}, "#queues/app"), " shows those below one path."),
   ];
 }
 
 function deadJobs(name, after, answer) {
-  if (!answer.jobs.length) return nothing(answer, after ? "No further job is dead." : "This queue has no dead jobs.");
+  if (!answer.jobs.length) return nothing(answer, "jobs", after ? "No further job is dead." : "This queue has no dead jobs.");
   const mayRetry = may.writePath(name);
   const row = ({ id, attempts, error, is_claimed: isClaimed }) => ({
     key: id,

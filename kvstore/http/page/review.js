@@ -3,6 +3,7 @@
 
 import { endsOf } from "./draft.js";
 import { make } from "./elements.js";
+import { keyText } from "./text.js";
 
 /** Each row is [what, before, after]. Before is null for something new. A row without a change is left out. */
 export function changesView(rows) {
@@ -18,8 +19,14 @@ export function unseenChanges(before, after) {
   return [ends && ["Line ends", formerEnds || null, ends], ["Byte order mark", mark(before), mark(after)]];
 }
 
-/** Returns why programs may miss a key of this name, or nothing. */
-export function doubtAbout(key) {
+/** Returns why programs may miss a key of this name, and an empty list if there is no reason.
+ * `folder` is where the dialog was opened. */
+export function doubtAbout(key, folder) {
+  const isOutside = folder !== "/" && !key.startsWith(folder);
+  return [isOutside && ["This key is not below ", keyText(folder), ", where you began. "], oddityOf(key)].filter(Boolean);
+}
+
+function oddityOf(key) {
   if (key.includes("//")) return "This name has two slashes in a row. Programs that use one slash will not find the key.";
   if (!key.startsWith("/")) return "This name has no first slash, so the key is in no path.";
   return /(?:^|\/)\s|\s(?:\/|$)/.test(key) && "A part of this name begins or ends with a space.";

@@ -2,7 +2,7 @@
 
 import { command, make, table } from "./elements.js";
 import { bytes, count, keyCount, share } from "./format.js";
-import { nothing } from "./notices.js";
+import { isComplete, nothing } from "./notices.js";
 import { part, pathLinks } from "./part.js";
 import { may } from "./session.js";
 import { addressOf, keyText, query } from "./text.js";
@@ -34,7 +34,7 @@ function heading(path) {
 /** A name that ends with a slash stands for all keys below that child, and any other one for a key. */
 function children(path, answer) {
   const { keys: total, size_bytes: size, children: largest } = answer.usage;
-  if (!total) return nothing(answer, "There are no keys.");
+  if (!total) return nothing(answer, "usage", "There are no keys.");
   const row = ({ name, keys: own, size_bytes: ownSize }) => ({
     key: name,
     cells: [
@@ -51,9 +51,12 @@ function children(path, answer) {
 }
 
 function allQuotas(answer) {
-  const { quotas, gaps } = answer;
+  const { quotas } = answer;
   if (!quotas.length) {
-    return [nothing(answer, "No path has a quota. This command sets one:"), !gaps && command("assent quota set PATH --bytes 100MiB")];
+    return [
+      nothing(answer, "quotas", "No path has a quota. This command sets one:"),
+      isComplete(answer, "quotas") && command("assent quota set PATH --bytes 100MiB"),
+    ];
   }
   const row = ({ path, size_bytes: size, max_bytes: mostBytes, keys: own, max_keys: mostKeys, is_counted: isCounted }) => {
     const used = (value, most, written) => {

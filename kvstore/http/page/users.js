@@ -23,7 +23,7 @@ export const { show, hide } = part(() => ({
   path: () => "api/users",
   head: () => make("h2", {}, "Users"),
   view: (answer) => [
-    answer.users.length ? table("Users", COLUMNS, answer.users.map(row)) : nothing(answer, "There are no users."),
+    answer.users.length ? table("Users", COLUMNS, answer.users.map(row)) : nothing(answer, "users", "There are no users."),
     make("p", { class: "quiet" },
       "The command ", make("code", {}, "assent user"), " adds users, and changes their rights and passwords."),
   ],

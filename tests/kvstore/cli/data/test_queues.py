@@ -12,7 +12,9 @@ from click.testing import CliRunner, Result
 from kvstore.cli import cli
 from kvstore.cli.data import queues
 from kvstore.client import Client
+from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.recipes import Queue
+from tests.harness.encrypted_cluster import KeyedCluster
 from tests.kvstore.client.fake_server import FakeCluster
 
 ERROR = "no\n\x1b[2Jaddress"
@@ -58,6 +60,25 @@ def test_queues_are_listed_in_each_form_and_a_cut_list_fails(client, ids, monkey
     assert "no queue has jobs below /none" in run("/none").output
     monkeypatch.setattr(queues, "MAX_QUEUES", 1)
     assert "give a longer PATH" in run(expect=10).output
+
+
+def test_a_list_that_is_narrowed_to_the_paths_says_so(tmp_path, processes):
+    with (
+        KeyedCluster(tmp_path, 1) as cluster,
+        Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=30) as root,
+    ):
+        keys = ClientKeys("paths", new_pair(), cluster.client_keys().cluster_keys, tuple(cluster.endpoints))
+        root.users.add("paths", read="/")
+        root.users.add_key("paths", "test", keys.pair.public)
+        write_client_keys(tmp_path / "paths.key", keys)
+        Queue(root, "mails").put("a")
+        option = f"--keys={tmp_path / 'paths.key'}"
+        said = run("list", option).stderr
+        assert "only the keys below / were searched" in said and "no queue has jobs below /" in said
+        Queue(root, "/mails").put("a")
+        found = run("list", option, "-w", "json")
+        assert [each["name"] for each in json.loads(found.stdout)["queues"]] == ["/mails"]
+        assert "were searched" in found.stderr and run("list", "/", option).stderr == ""
 
 
 def test_dead_jobs_are_shown_one_a_line_with_their_errors_as_text(ids):

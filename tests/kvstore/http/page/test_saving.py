@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvstore.client import Operation
-from kvstore.recipes import Queue
+from kvstore.protocol.recipes import IDLE_LEASES
+from kvstore.recipes import Queue, RateLimit
 from tests.kvstore.http.page.looking import MARKUP, rows_of
 
 IS_ASKED = "document.activeElement.validity.valueMissing"  # the form has led to a box that is not ticked
@@ -35,6 +36,21 @@ def test_the_review_asks_about_a_name_with_an_empty_part(site, ann):
     ann.click("Save")
     ann.sees("Saved", "#result")
     assert site.root.delete("/shop//empty").deleted == 1
+
+
+def test_the_review_asks_about_a_name_outside_the_folder_of_the_dialog(site, olga):
+    site.root.put("/shop/db", "")
+    olga.open_key("/shop/db")
+    olga.click("New key below")
+    olga.paste("key", "/url")
+    olga.click("Review")
+    assert "not below /shop/db/" in olga.sees("The value has")
+    olga.click("Save")
+    assert olga.run(IS_ASKED) and site.root.get("/url") is None
+    olga.click("Use this name all the same")
+    olga.click("Save")
+    olga.sees("Saved", "#result")
+    assert site.root.delete("/url").deleted == 1
 
 
 @pytest.mark.parametrize(("text", "ends"), [("a\r\nb\r\n", "CRLF"), ("\ufeffa\r\nb\nc", "CRLF and LF")])
@@ -104,9 +120,23 @@ def test_a_lease_whose_key_was_replaced_is_shown_anew_before_it_ends(site, olga)
     ).commit()
     olga.click("End the lease")
     assert "/services/new" in olga.sees("was not ended") and root.get("/services/new")
+    assert f"assent lease revoke {lease}" in olga.sees("was not ended")
     olga.click("End the lease")
     olga.sees("has ended", "#result")
     assert root.get("/services/new") is None
+
+
+def test_the_shared_lease_of_rate_limits_says_what_it_is_and_warns_before_its_end(site, olga):
+    RateLimit(site.root, "/limit", 5, 600).acquire()
+    [lease] = [each for each in site.root.leases().ids if each in IDLE_LEASES]
+    olga.go("leases")
+    assert "rate limits" in olga.sees("/limit", f"[data-key='{lease}']")
+    olga.go(f"leases/{lease}")
+    said = olga.sees("ends with it", "main")
+    assert "Rate limits" in said and "belongs to" not in said
+    olga.click("End the lease")
+    assert "resets all rate limits" in olga.sees("/limit")
+    olga.click("Cancel")
 
 
 def test_a_plan_begins_with_its_totals_and_deletes_and_its_list_is_one_stop(site, ann):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
-from kvstore.client import Client
+from kvstore.client import Client, Operation
 from kvstore.recipes import Queue, Schedule
 from kvstore.testing.ports import free_ports
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -103,6 +103,22 @@ def arrive(person: Person, world: World, user: str) -> None:
 def test_when_all_is_well(world, cluster, person):
     arrive(person, world, "boss")
     every_part(person, TRUTHS, is_complete=True)
+
+
+def test_a_gap_of_one_list_casts_no_doubt_on_another(world, cluster, person):
+    root = world.site.root
+    root.txn().then(*(Operation.put(f"/many/{number}", "") for number in range(101))).commit()
+    root.quotas.remove("/app")
+    try:
+        arrive(person, world, "boss")
+        person.go("space/many")
+        assert "assent quota set" in person.sees("100 largest of 101", "main")
+        arrive(person, world, "guest")
+        person.go("space/own")
+        said = person.sees("“operate” shows all", "main")
+        assert "There are no keys" in said and "No path has a quota" not in said
+    finally:
+        root.quotas.set("/app", keys=1000)
 
 
 def test_when_a_majority_is_down(world, cluster, person):
