@@ -9,7 +9,6 @@ import pytest
 from assentd import ClusterForTests
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.client.history import job_keys
 from kvstore.recipes import Queue, RateLimit
 from kvstore.state_machine.recipes import queues
 from tests.harness.waiting import wait_for
@@ -44,9 +43,6 @@ def put(client, queue, value, **options):
 
 def state(client):
     return {item.key: item.value for item in client.walk("/")}
-
-
-def test_the_client_knows_which_jobs_a_claim_puts_again():
 
 
 @of_each_size
