@@ -137,8 +137,8 @@ class ZooKeeper(Service):
         from kazoo.client import KazooClient
 
         logging.getLogger("kazoo").setLevel(logging.CRITICAL)
-        at_once = {"max_tries": -1, "delay": 0.0}  # by default, an addition that collides pauses or fails
-        client = KazooClient(self._hosts, timeout=30, command_retry=at_once)
+        patient = {"max_tries": -1}  # by default, an addition that collides fails
+        client = KazooClient(self._hosts, timeout=30, command_retry=patient)
         client.start(_WAIT_SECONDS)
         return client
 
