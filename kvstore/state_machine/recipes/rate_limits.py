@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kvstore.protocol.fields import LEASE, VALUE
+from kvstore.protocol.recipes import MAX_SPAN_MS
 from kvstore.protocol_codes import IGNORE_LEASE
 from kvstore.state_machine.recipes.turn_times import TurnTimes, with_turn_of_now
 from kvstore.state_machine.recipes.values import foreign_value
@@ -33,6 +34,8 @@ class RateLimits(Writer):
         is_users = record is not None and not self._leases.is_idle(lease)
         kept_ms = 0 if is_users else 1000 * self._state.leases.ttl_seconds(lease)
         old, wait_ms = b"" if record is None else record[VALUE], wait_ms if takes else -1
+        if is_users and b"*" in old:
+            kept_ms = MAX_SPAN_MS  # no lease tells the longest period, which needs the runs
         try:
             value, turn = _booked(old, now, limit, period, max(period, kept_ms), wait_ms, unused_ms)
         except ValueError:

@@ -170,3 +170,11 @@ def test_a_limit_that_has_expired_stays_away(tmp_path):
         expiry, turn = client.history.log("/app").entries
         assert client.history.plan_revert("/app", turn.revision)[:2] == ([], [])
         assert client.history.plan_undo(expiry.revision).changes == []
+
+
+def test_a_revert_of_the_jobs_alone_deletes_a_large_one_that_was_tried(client):
+    queue, goal = Queue(client, "/q"), client.put("/other", "").revision
+    queue.put(LARGE)
+    queue.take().give_back()
+    assert not client.history.apply(client.history.plan_revert("/q/jobs", goal, jobs=True)).skipped
+    assert not client.prefix("/q").items

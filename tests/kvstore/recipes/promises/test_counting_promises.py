@@ -209,3 +209,19 @@ def test_a_caller_is_refused_at_once_if_those_before_it_want_the_turns_in_its_re
         world.run(0.05)
     assert [task.done() for task in tasks] == [False, False, True, True]
     assert world.finish(*tasks) == [True, True, False, False]
+
+
+@pytest.mark.parametrize("limit", [10, 100])
+def test_a_line_that_is_merely_slow_keeps_nobody_from_a_free_turn(world, limit):
+    world.patch.setattr("tests.harness.client_world.DELAY_SECONDS", (0.02, 0.021))
+    program, begun = world.program(), []
+    rate, until = RateLimit(program.client, "/it", limit, limit / 500), world.now() + 2
+
+    async def work():
+        while world.now() < until:
+            async with rate:
+                begun.append(world.now())
+
+    burst = [program.start(rate.acquire) for _ in range(limit)]
+    world.finish(*burst, *(program.start(work) for _ in range(16)))
+    assert sum(each > until - 1 for each in begun) > 50  # a line serves 24 a second

@@ -92,6 +92,8 @@ class PlainRecipes:
     def _rate(self, key, limit, period, wait_ms, unused_ms, takes):
         now, lease = self._store.told_ms, self._lease(key)
         kept_ms = 1000 * self._store.leases[lease].ttl_seconds if lease in IDLE_LEASES else 0
+        if lease not in IDLE_LEASES and b"*" in (self._value(key) or b""):
+            kept_ms = 10**12
         try:
             rate = PlainRate(self._value(key), limit, period)
         except ValueError:

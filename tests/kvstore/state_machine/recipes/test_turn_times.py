@@ -139,3 +139,11 @@ def test_a_high_limit_is_exact_within_one_moment_and_its_value_stays_short():
     assert all(log.do(rate(limit=1001, period_ms=64_000))[0] for _ in range(1001))
     assert log.do(rate(limit=1001, period_ms=64_000)) == [0, 64_000]
     assert log.get(b"/r") == b"%d*1001" % log.now_ms
+
+
+def test_a_short_limit_drops_no_run_of_a_long_one_on_a_key_without_a_lease():
+    log = RecipeLog()
+    log.put(b"/r", b"%d*1200" % log.now_ms)
+    log.pass_time(5000)
+    assert log.do(rate(b"/r", 10, 1000))[0]
+    assert not log.do(rate(b"/r", 1200, 3_600_000))[0]
