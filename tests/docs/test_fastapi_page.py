@@ -32,7 +32,7 @@ def test_its_tests_pass(tmp_path):
         env=os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_ADDOPTS": ""},
         timeout=180,
     )
-    assert "2 passed" in done.stdout and done.returncode == 0, done.stdout
+    assert "3 passed" in done.stdout and done.returncode == 0, done.stdout
 
 
 @pytest.mark.full
