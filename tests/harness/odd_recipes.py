@@ -30,7 +30,7 @@ def right_recipe(rng: Random) -> list:
             [codes.ADD, key, one([b"0", b"-1", b"9" * 600])],
             [codes.PUT_TTL, key, b"", one([0, 9_000_000_000]), one([0, 1, 2, 3]), compares],
             [codes.RATE, key, limit, period, span, one([0, 0, 1, LARGEST]), one([0, 1, 1])],
-            [codes.ENQUEUE, key, one([0, 999]), span, one([b"", b"/" * 256]), other_span, *values],
+            [codes.ENQUEUE, key[:4005], one([0, 999]), span, one([b"", b"/" * 256]), other_span, *values],
             [codes.TAKE, key, lease, one([0, 1])],
             [codes.FINISH, key, lease, one([0, 0, LARGEST]), rng.randrange(5), span, error, one([0, 1])],
         ]
