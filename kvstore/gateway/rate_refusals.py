@@ -53,7 +53,7 @@ class RateRefusals:
         self._forget_at = 0.0
 
     def tend(self, now: float) -> None:
-        """Forgets the keys from time to time, or all writes would be searched for ever."""
+        """Clears the keys periodically, so that writes are scanned only after a recent refusal."""
         if now >= self._forget_at:
             self.exhausted.clear()
             self._forget_at = now + _REMEMBER_SECONDS

@@ -38,5 +38,5 @@ def rights(text: str, field: str, *others: str) -> Gap:
 
 
 def aged(seconds: float) -> Gap | None:
-    """Returns the gap of a result that was read so long ago."""
+    """Returns a stale gap if a result of this age is too old, or else None."""
     return stale(f"this was read {seconds:.0f} s ago") if seconds > OLD_SECONDS else None

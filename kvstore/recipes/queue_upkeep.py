@@ -32,7 +32,7 @@ NOT_DEAD: Final = "is no dead job of this queue"
 IN_QUEUE: Final = "is in the queue already"
 TOO_LARGE: Final = "is too large to be moved: take it from the queue of dead jobs"
 
-# For a user who has asked for all queues, and gets those below "/".
+# Shown when a user's rights limit the search for all queues to those below "/".
 ONLY_PATHS: Final = (
     "only the keys below / were searched. The right to read all keys also finds queues without a first slash"
 )
@@ -169,7 +169,7 @@ def dead_jobs(name: bytes, after: bytes = b"") -> Steps[DeadPage]:
 def retry_all(name: bytes, *, until_revision: int = 0, most: int = 0) -> Steps[Retried]:
     """Retries the jobs that were dead at a revision, or else at the start. With `most`, it stops near that.
 
-    So a job that dies again at once is not retried for ever. A job that another operator has moved meanwhile
+    So a job that dies again at once is not retried forever. A job that another operator has moved meanwhile
     counts neither as moved nor as left.
     """
     graves, retried, after = QueueNames(QueueNames(name).dead), Retried(), b""

@@ -78,7 +78,7 @@ class Leases:
 
     @property
     def are_held(self) -> bool:
-        """Whether any lease has a holder, who renews it. The others only remove idle keys."""
+        """Whether any lease belongs to a client. The other leases only expire idle keys."""
         return len(self._ttls) > self._idle_count
 
     def ids(self) -> list[int]:

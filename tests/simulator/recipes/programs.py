@@ -113,7 +113,7 @@ class Program:
 
     def _act(self) -> Steps[str]:
         """Returns what has come of it, or nothing if the program was not served."""
-        raise NotImplementedError
+        raise NotImplementedError("each subclass sends its own recipe's commands")
 
 
 class Adder(Program):
@@ -203,7 +203,7 @@ class Holder(Program):
         return outcome
 
     def _hold(self, attempt: Attempt, lease: Lease, seconds_left: Callable[[], float]) -> Steps[str]:
-        raise NotImplementedError
+        raise NotImplementedError("a subclass holds either a slot or a job")
 
     def _survives(self) -> Steps[bool]:
         yield Sleep(self._rng.choice(HOLD_SECONDS))
