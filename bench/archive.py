@@ -25,7 +25,7 @@ from bench.fill_with_keys import key_of, puts, seconds_until_it_serves
 from bench.harness import Row, data_directory, end_orderly, exit_code, keep_bytecode, row, say, write_rows
 from bench.machine_description import machine
 from kvstore.client import Client
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ROOT, ClusterFailed, ProcessCluster
 

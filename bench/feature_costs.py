@@ -33,8 +33,8 @@ from bench.harness import LATEST, Row, data_directory, end_orderly, exit_code, r
 from bench.machine_description import machine
 from bench.metrics_scrape import PERIOD_SECONDS, ObservedCluster
 from kvstore.client import Client
-from kvstore.key_files import ClientKeys, new_pair
 from kvstore.loadgen.generator import LoadKind, LoadSettings, run_load
+from kvstore.system.key_files import ClientKeys, new_pair
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ClusterFailed, ProcessCluster
 

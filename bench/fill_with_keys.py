@@ -10,8 +10,8 @@ from pathlib import Path
 from bench.harness import say
 from kvstore.client import Client
 from kvstore.errors import AssentError
-from kvstore.key_files import ClientKeys
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
+from kvstore.system.key_files import ClientKeys
 from raft.disk.data_directory import LOG_NAME
 from raft.disk.snapshot_files import DRAFT_NAME
 from raft.replication.early_snapshots import LOW_LOAD_SECONDS

@@ -11,10 +11,10 @@ from kvstore.archive.catalog import Base
 from kvstore.archive.keeper import CLOCKS_DIFFER_MS
 from kvstore.archive.owner import Owner
 from kvstore.archive.storage import S3
+from kvstore.base.codes import MAX_ARCHIVE_NAME_BYTES
 from kvstore.client import Client, NodeStatus
 from kvstore.client.ops.upkeep import note_base_steps, note_verified_steps
 from kvstore.errors import AssentError
-from kvstore.protocol_codes import MAX_ARCHIVE_NAME_BYTES
 
 MIN_VERSION: Final = 4  # of a cluster that remembers archives
 

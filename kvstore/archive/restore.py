@@ -22,8 +22,8 @@ from kvstore.archive.stops import AtTime
 from kvstore.backup.backup_file import BackupFile
 from kvstore.backup.restorable_check import measured
 from kvstore.backup.restore import RestoredNode, write_node
+from kvstore.base.codes import REMOVE_KEY, REMOVE_USER, SET_LOGIN
 from kvstore.protocol.users import User
-from kvstore.protocol_codes import REMOVE_KEY, REMOVE_USER, SET_LOGIN
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import SnapshotMeta
 from raft.core.membership import Configuration

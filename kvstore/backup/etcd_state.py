@@ -26,16 +26,7 @@ from kvstore.backup.misfits import (
     quoted,
     too_many,
 )
-from kvstore.protocol.users import (
-    BCRYPT_HASH,
-    ROLE,
-    ROOT,
-    Right,
-    User,
-    is_user_name,
-    user_item,
-)
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADMINISTERS,
     KEY_RANGE,
     MAX_BOUND_BYTES,
@@ -47,6 +38,15 @@ from kvstore.protocol_codes import (
     NO_KEYS,
     READS,
     WRITES,
+)
+from kvstore.protocol.users import (
+    BCRYPT_HASH,
+    ROLE,
+    ROOT,
+    Right,
+    User,
+    is_user_name,
+    user_item,
 )
 from kvstore.state_machine.history.history import History
 from kvstore.state_machine.leases import MILLISECONDS, MIN_TTL_SECONDS, Leases

@@ -15,7 +15,7 @@ from kvstore.backup.backup_file import USE_ANOTHER, reading
 from kvstore.backup.etcd_file import is_of_etcd, read_etcd_file
 from kvstore.backup.etcd_state import machine_of, warnings_of
 from kvstore.backup.restorable_check import restored_in_memory
-from kvstore.protocol_codes import ETCD
+from kvstore.base.codes import ETCD
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import SnapshotMeta
 from raft.disk.snapshot_files import CHUNK_BYTES, SnapshotHeader

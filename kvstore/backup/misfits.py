@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from kvstore.protocol_codes import MAX_KEY_BYTES, MAX_PUT_BYTES, MAX_TTL_SECONDS
+from kvstore.base.codes import MAX_KEY_BYTES, MAX_PUT_BYTES, MAX_TTL_SECONDS
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS, MAX_LEASES
 
 _SHOWN_BYTES: Final = 100  # of a key or a name

@@ -21,9 +21,9 @@ from kvstore.backup.loading import load_backup
 from kvstore.backup.ownership import hand_over, owner_of
 from kvstore.backup.restorable_check import measured
 from kvstore.backup.restored_keys import RestoredKeys
+from kvstore.base.codes import ETCD
 from kvstore.protocol.member_notes import note_of, with_note
 from kvstore.protocol.snapshot_requests import SLICE_BYTES
-from kvstore.protocol_codes import ETCD
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
 from raft.core.membership import PENDING

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvstore.base.codes import MAX_MESSAGE_BYTES
 from kvstore.cli import output
 from kvstore.cli.params import POSITIVE
 from kvstore.errors import Compacted, FutureRevision
-from kvstore.protocol_codes import MAX_MESSAGE_BYTES
-from kvstore.this_system import text_of
+from kvstore.system.this_system import text_of
 
 if TYPE_CHECKING:
     from datetime import datetime

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from kvstore.this_system import require_posix
+from kvstore.system.this_system import require_posix
 
 # They serve, need signals, or work on the files of a node or of an archive.
 NEED_POSIX = frozenset(

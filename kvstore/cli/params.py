@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvstore.protocol_codes import MAX_INTEGER
+from kvstore.base.codes import MAX_INTEGER
 
 if TYPE_CHECKING:
     from kvstore.protocol.endpoints import Endpoint
@@ -46,7 +46,7 @@ class Size(WholeNumber):
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from kvstore.byte_sizes import parse_size
+        from kvstore.base.byte_sizes import parse_size
 
         try:
             return super().convert(parse_size(str(value)), param, ctx)
@@ -62,7 +62,7 @@ class Duration(click.types.IntParamType):
     _most_days = 99_999_999
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from kvstore.durations import parse_duration
+        from kvstore.base.durations import parse_duration
 
         if isinstance(value, int):
             return value
@@ -109,7 +109,7 @@ class Seconds(click.types.FloatParamType):
         self._least, self._most = least, most
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        from kvstore.durations import seconds_of
+        from kvstore.base.durations import seconds_of
 
         try:
             number = float(seconds_of(value))

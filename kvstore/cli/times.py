@@ -10,7 +10,7 @@ import re
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import Final
 
-from kvstore.durations import WHOLE_PART, parse_duration
+from kvstore.base.durations import WHOLE_PART, parse_duration
 
 _MOMENT: Final = r"""(?xi)
     (?: (?P<day> today | yesterday | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{8}(?=t) ) (?: t | \ (?:at\ )? | $ ) )?

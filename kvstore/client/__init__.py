@@ -137,11 +137,11 @@ if TYPE_CHECKING:
     from kvstore.client.ops.txn import Compare, Operation, Txn, TxnResult
     from kvstore.client.ops.users import UserChange, UserList, Users
     from kvstore.client.range_results import Child, ChildrenResult, RangeResult
-    from kvstore.key_files import KeyFileUnusable
     from kvstore.protocol.admin import Member, Membership
     from kvstore.protocol.clients import ClientLoad, NodeClients, PathLoad, UserLoad
     from kvstore.protocol.users import Limits, Right, User, UserKey
     from kvstore.protocol.watch import ClusterEvent
+    from kvstore.system.key_files import KeyFileUnusable
 
     Watch = BlockingWatch  # beside AsyncWatch, as Lock is beside AsyncLock
 
@@ -312,7 +312,7 @@ _LAZY = {
     "kvstore.client.ops.txn": ("Compare", "Operation", "Txn", "TxnResult"),
     "kvstore.client.ops.users": ("UserChange", "UserList", "Users"),
     "kvstore.client.range_results": ("Child", "ChildrenResult", "RangeResult"),
-    "kvstore.key_files": ("KeyFileUnusable",),
+    "kvstore.system.key_files": ("KeyFileUnusable",),
     "kvstore.protocol.admin": ("Member", "Membership"),
     "kvstore.protocol.clients": ("ClientLoad", "NodeClients", "PathLoad", "UserLoad"),
     "kvstore.protocol.users": ("Limits", "Right", "User", "UserKey"),

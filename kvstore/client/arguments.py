@@ -11,7 +11,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Final, TypeAlias
 
-from kvstore.durations import seconds_of
+from kvstore.base.durations import seconds_of
 
 Seconds: TypeAlias = float | str | timedelta
 

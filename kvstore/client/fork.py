@@ -18,7 +18,7 @@ from typing import Any, NoReturn, Protocol
 from weakref import WeakSet
 
 from kvstore.client.logger import client_log
-from kvstore.this_system import after_fork
+from kvstore.system.this_system import after_fork
 
 
 class Registered(Protocol):

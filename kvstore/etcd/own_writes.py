@@ -14,13 +14,13 @@ from time import monotonic
 from typing import Any, Final
 
 from kvstore import client as assent
+from kvstore.base.codes import READ, STALE_READ
 from kvstore.client.ops.call import Call
 from kvstore.etcd.contact import revision_call
 from kvstore.etcd.counters import WRITTEN_REVISION, CallCounters
 from kvstore.etcd.errors import NO_LEADER, Refusal
 from kvstore.etcd.method import Caller
 from kvstore.etcd.shares import Callback, Share, resolve
-from kvstore.protocol_codes import READ, STALE_READ
 
 # For a linearizable read, after which the node is asked again. It doubles, since a large read needs longer.
 FIRST_TRY_SECONDS: Final = 0.5

@@ -15,10 +15,10 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
+from kvstore.base.codes import MAX_KEEPALIVES
 from kvstore.client import AssentError, AsyncClient, OutcomeUnknown, PermissionDenied
 from kvstore.client.ops.leases import background_renewal_call, keep_alive_call
 from kvstore.client.results import LeasesRenewed
-from kvstore.protocol_codes import MAX_KEEPALIVES
 
 MAX_WAIT_SECONDS: Final = 0.2  # for an earlier request: a tenth of the shortest TTL
 IN_TURN_SECONDS: Final = 0.1  # a connection that asks this soon after an answer has waited for it

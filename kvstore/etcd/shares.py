@@ -15,12 +15,12 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any, Final
 
+from kvstore.base.codes import WRITE
 from kvstore.client import AssentError, AsyncClient, Overloaded
 from kvstore.client.aio.acting_for_user import user_tag_of
 from kvstore.client.ops.call import Call
 from kvstore.etcd.callers import BYTE_COUNT, READ_COUNT, WRITE_COUNT, Callers
 from kvstore.etcd.method import Caller
-from kvstore.protocol_codes import WRITE
 
 # Windows are counted in units: one for each call, and one for this many bytes of its request or answer.
 UNIT_BYTES: Final = 16 << 10

@@ -12,12 +12,12 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.base.codes import CHANGE_USER, OK, PERMISSION_DENIED
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.callers import Caller
 from kvstore.protocol import CODE_NAMES, split_results
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.rights_in_words import change_fields
-from kvstore.protocol_codes import CHANGE_USER, OK, PERMISSION_DENIED
 
 log = logging.getLogger("assent.audit")
 

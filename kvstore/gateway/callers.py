@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from actors.envelopes import split_envelope
 from actors.outflow import Outflow
+from kvstore.base.codes import TAG_BYTES, USER_TAG
 from kvstore.protocol.clients import ClientLoad, Program
 from kvstore.protocol.limits import NO_USER, Bound
-from kvstore.protocol_codes import TAG_BYTES, USER_TAG
 
 if TYPE_CHECKING:
     from kvstore.gateway.allowed_public_keys import KnownKeys

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvstore.base.codes import VERSION_BYTE, WAIT
 from kvstore.gateway.json.parsing import MAX_TXN_SKELETON, MAX_TXN_STRINGS, is_json
-from kvstore.protocol_codes import VERSION_BYTE, WAIT
 
 _WEIGHT: Final = 128  # so a turn takes about 32 KiB of such frames, in place of 4 MiB
 _STRING_BYTES: Final = 16  # that a string of a txn counts as, however long it is

@@ -11,13 +11,13 @@ from typing import Final
 
 import msgpack
 
+from kvstore.base.codes import WATCH_HISTORY
 from kvstore.gateway.callers import PERIODS
 from kvstore.protocol.clients import PathLoad, sum_paths
 from kvstore.protocol.key_paths import SEPARATOR
 from kvstore.protocol.operations import OPERATIONS, Keys
 from kvstore.protocol.unpacking import UNPACK_ERRORS
 from kvstore.protocol.users import user_tag_and_body
-from kvstore.protocol_codes import WATCH_HISTORY
 
 MAX_SAMPLES: Final = 256  # of one period
 KEPT_BYTES: Final = 512  # of a body; a longer key is cut

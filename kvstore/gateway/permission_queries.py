@@ -12,9 +12,9 @@ from typing import Final
 
 import msgpack
 
+from kvstore.base.codes import KEY_RANGE, NO_KEYS, OK, OPERATES, READS
 from kvstore.protocol.snapshot_requests import Close, Open, Purge, SnapshotRequest
 from kvstore.protocol.users import Right, may_body
-from kvstore.protocol_codes import KEY_RANGE, NO_KEYS, OK, OPERATES, READS
 from raft.actor_messages import LocalRead, Read
 
 OPERATION: Final = Right(OPERATES, NO_KEYS, b"", b"")

@@ -9,10 +9,10 @@ from typing import Final
 
 import msgpack
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.gateway.callers import Caller
 from kvstore.protocol import UNPACK_ERRORS
 from kvstore.protocol.history import name_body
-from kvstore.protocol_codes import MAX_INTEGER
 
 MAX_CALLERS: Final = 65_536
 NAME_CHARACTERS: Final = 100

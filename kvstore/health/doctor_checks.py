@@ -16,7 +16,7 @@ from kvstore.health.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckR
 from kvstore.health.findings import Finding, findings, stranger_remedy
 from kvstore.health.repairs import remarks
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
-from kvstore.remedies import REMEDIES, remedy_name
+from kvstore.protocol.remedies import REMEDIES, remedy_name
 
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus

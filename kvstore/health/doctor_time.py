@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.backup.encryption import how_encrypted
-from kvstore.durations import format_duration
+from kvstore.base.durations import format_duration
 from kvstore.health.doctor_results import FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
 from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.history import wrong_clocks

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvstore.protocol_codes import BEHIND_TEXT
+from kvstore.base.codes import BEHIND_TEXT
 
 if TYPE_CHECKING:
     from kvstore.client import NodeStatus

@@ -1,6 +1,5 @@
-"""`assent http`: metrics, health and the page of a cluster, as a process beside the node.
+"""`assent http`: metrics, health and the web UI of a cluster, as a process beside the node.
 
 It is a client like any other, and may import only the client, the protocol codes, the metric names, the
-types of users and clients, the recipes, passwords and TLS. Begin with `app.py`. Every request about the store
-goes through `access.py`.
+types of users and clients, the recipes, passwords and TLS. Begin with `app.py`.
 """

@@ -20,16 +20,16 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from kvstore.client import AssentError, AsyncClient
-from kvstore.http import prometheus
-from kvstore.http.access import Access, Policy
-from kvstore.http.health import APPLIED_SECONDS, Check, liveness, readiness, report
-from kvstore.http.jobs import metrics_of
-from kvstore.http.observer import Observer
-from kvstore.http.overview_data import overview
-from kvstore.http.shared_readings import SharedReading
+from kvstore.http.monitor import prometheus
+from kvstore.http.monitor.health import APPLIED_SECONDS, Check, liveness, readiness, report
+from kvstore.http.monitor.observer import Observer
+from kvstore.http.ui.access import Access, Policy
+from kvstore.http.ui.jobs import metrics_of
+from kvstore.http.ui.overview_data import overview
+from kvstore.http.ui.shared_readings import SharedReading
 from kvstore.recipes import Jobs, JobStatus
 
-PAGE: Final = Path(__file__).with_name("page")
+PAGE: Final = Path(__file__).with_name("ui") / "page"
 SCRAPE_SECONDS: Final = 2.0  # how long a node may take to return its metrics
 
 

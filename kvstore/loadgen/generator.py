@@ -24,14 +24,14 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 import zmq
 
 from kvstore import protocol
+from kvstore.base.copyable_error import CopyableError
 from kvstore.client.engine.credentials import encrypt
 from kvstore.client.engine.hosts import connect, numeric_endpoint
-from kvstore.copyable_error import CopyableError
 from kvstore.loadgen.status import node_statuses
 from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 LoadKind: TypeAlias = Literal["put", "get", "local-get"]
 KINDS: Final[tuple[LoadKind, ...]] = ("put", "get", "local-get")

@@ -18,7 +18,7 @@ from kvstore.client.engine.credentials import encrypt
 from kvstore.client.engine.hosts import connect, numeric_endpoint
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 STATUS_SECONDS: Final = 0.5
 

@@ -19,7 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 from kvstore.errors import AssentError
 from kvstore.move.etcd_access import Access, tunnel_for
-from kvstore.this_system import READABLE, new_poll
+from kvstore.system.this_system import READABLE, new_poll
 
 MIN_SECONDS: Final = 30.0  # for an answer of etcd, which may be a page of large values
 _MAX_SECONDS: Final = 86_400.0

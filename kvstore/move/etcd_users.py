@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
+from kvstore.base.codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 from kvstore.move.etcd_gateway import EtcdFailed, Gateway, bytes_of
 from kvstore.protocol.users import Right, User
-from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, READS, TREE, WRITES
 
 ROOT: Final = "root"  # in etcd, the role that may do everything, and the user that must have it
 MARK: Final = "assent-export:"  # begins the name of the role by which an export knows its own etcd

@@ -21,10 +21,10 @@ from itertools import groupby, islice, pairwise, repeat
 from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from kvstore.base.plural import counted
 from kvstore.client.ops.packing import batches_of
 from kvstore.errors import AssentError
 from kvstore.move.comparison import Comparison, Row, Wanted
-from kvstore.plural import counted
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS
 
 ROUNDS: Final = 3  # one to copy, one for changes meanwhile, and one to prove equality

@@ -14,12 +14,12 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
+from kvstore.base.plural import counted
 from kvstore.errors import PermissionDenied, UserExists, UserNotFound
 from kvstore.move import stages
 from kvstore.move.errors import NotOurs
 from kvstore.move.etcd_users import IMPORT_MARK
 from kvstore.move.mirror import Mirror, is_parking, requests_of, shown
-from kvstore.plural import counted
 from kvstore.protocol.users import ROLE
 from kvstore.state_machine.leases import MIN_TTL_SECONDS
 

@@ -21,7 +21,7 @@ from actors.host_lookup import (
     is_own_address,
     network_interfaces,
 )
-from kvstore.copyable_error import CopyableError
+from kvstore.base.copyable_error import CopyableError
 
 if TYPE_CHECKING:
     from kvstore.node.config.settings import NodeSettings

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from actors import Actor, Address
 from kvstore.node.config.settings import NodeSettings
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 
 if TYPE_CHECKING:  # a node without certificates needs no OpenSSL
     from kvstore.process.tls import Certificate

@@ -21,8 +21,8 @@ from actors.transport import PEER_PORT
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.audit import RefusalLog, origin
 from kvstore.gateway.overview import OBSERVER_NUMBER
-from kvstore.key_files import ClusterKeys, key_text
 from kvstore.protocol.users import Right
+from kvstore.system.key_files import ClusterKeys, key_text
 from kvstore.watch.rights import may_subscribe
 
 MAX_REMOVED_KEYS: Final = 1024  # whose names are kept for the audit log

@@ -15,9 +15,9 @@ from typing import Final
 
 from actors import Actor, Address, System, Transport
 from kvstore.gateway.allowed_public_keys import KeyInDoubt
-from kvstore.key_files import ClusterKeys, KeyFileUnusable, key_text, read_cluster_keys
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
+from kvstore.system.key_files import ClusterKeys, KeyFileUnusable, key_text, read_cluster_keys
 
 log = logging.getLogger("assent.node")
 

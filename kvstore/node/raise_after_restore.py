@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 from kvstore.protocol.leases import raise_restored_body
 from kvstore.protocol.member_notes import note_of
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 from kvstore.state_machine.numbering import ETCD_BUMP, estimated_revision, revision_by_clock
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration

@@ -28,10 +28,10 @@ from kvstore.backup.encryption import (
     key_id_in,
 )
 from kvstore.backup.etcd_file import begins_as_etcd, last_revision
+from kvstore.base.codes import ETCD
 from kvstore.errors import AssentError
-from kvstore.key_files import KeyFileUnusable, read_encryption_key
 from kvstore.node.source_watch import NO_BASE_YET, End, Point, Source
-from kvstore.protocol_codes import ETCD
+from kvstore.system.key_files import KeyFileUnusable, read_encryption_key
 from raft.disk.snapshot_files import header_in
 from raft.storage import StorageError
 

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from actors import Actor, Address
+from kvstore.base.codes import ETCD
 from kvstore.protocol.archives import SILENT_SECONDS
 from kvstore.protocol.member_notes import note_of
-from kvstore.protocol_codes import ETCD
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from actors.transport import ONE_LEFT
+from kvstore.base.codes import LIMIT_TEXT
 from kvstore.gateway.watchers import Watchers
 from kvstore.node.watch_channels import Port, is_channel
 from kvstore.protocol.watch import is_pulse_topic
-from kvstore.protocol_codes import LIMIT_TEXT
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from raft.state_machine import Frame

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final, TypeVar
 
-from kvstore.copyable_error import CopyableError
+from kvstore.base.copyable_error import CopyableError
 
 Result = TypeVar("Result")
 

@@ -1,12 +1,12 @@
 """Bytes in, checked values out, and back. Begin with `frames.py`. docs/protocol.md describes the protocol.
 
 Uses no socket, clock or store, with one exception: `endpoints.py` asks the system what a bind address leads
-to. Other folders import the names of `kvstore.protocol_codes`, `frames.py` and `unpacking.py` from here.
+to. Other folders import the names of `kvstore.base.codes`, `frames.py` and `unpacking.py` from here.
 """
 
 from __future__ import annotations
 
-from kvstore.protocol_codes import *  # noqa: F403
+from kvstore.base.codes import *  # noqa: F403
 from kvstore.protocol.frames import (
     Event as Event,
     FullEvent as FullEvent,

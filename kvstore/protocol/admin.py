@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from kvstore import protocol_codes
+from kvstore.base import codes
+from kvstore.base.codes import NONCE_BYTES
 from kvstore.protocol.endpoints import parse_endpoint
 from kvstore.protocol.node_names import EXPECTED, is_name
 from kvstore.protocol.unpacking import UNPACK_ERRORS, MalformedFrame, unpack_guarded
-from kvstore.protocol_codes import NONCE_BYTES
 
 MAX_MEMBERS: Final = 64
 MAX_WANTED_VOTERS: Final = 9
@@ -275,17 +275,17 @@ class Membership(NamedTuple):
 def encode_membership(membership: Membership) -> bytes:
     """The result of an ADMIN request that succeeded."""
     cluster_id, leader, is_joint, members = membership
-    packed: bytes = msgpack.packb((protocol_codes.OK, cluster_id, leader, is_joint, members))
+    packed: bytes = msgpack.packb((codes.OK, cluster_id, leader, is_joint, members))
     return packed
 
 
 def encode_change_refused(message: str, reason: str) -> bytes:
-    packed: bytes = msgpack.packb((protocol_codes.CHANGE_REFUSED, message, reason))
+    packed: bytes = msgpack.packb((codes.CHANGE_REFUSED, message, reason))
     return packed
 
 
 def encode_change_unfinished(message: str) -> bytes:
-    packed: bytes = msgpack.packb((protocol_codes.CHANGE_UNFINISHED, message))
+    packed: bytes = msgpack.packb((codes.CHANGE_UNFINISHED, message))
     return packed
 
 

@@ -13,8 +13,8 @@ from typing import Final
 
 import msgpack
 
+from kvstore.base.codes import CHANNEL_BYTE
 from kvstore.protocol.unpacking import UNPACK_ERRORS, MalformedFrame
-from kvstore.protocol_codes import CHANNEL_BYTE
 
 OWN_WATCHES: Final = ""  # in place of a node's name
 NODE_SCHEME: Final = "node://"  # with a name, it stands for an endpoint: that node, by whichever way

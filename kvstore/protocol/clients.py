@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple, TypeVar, get_type_hints
 
 import msgpack
 
+from kvstore.base.codes import MAX_INTEGER, NAME_TOPIC_PREFIX
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.unpacking import UNPACK_ERRORS, MalformedFrame, unpack_guarded
-from kvstore.protocol_codes import MAX_INTEGER, NAME_TOPIC_PREFIX
 
 # The verbs of a request. INTRODUCE and REPORT get no answer.
 INTRODUCE: Final = 1

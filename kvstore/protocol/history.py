@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from kvstore import protocol_codes as codes
-from kvstore.protocol_codes import INTERNAL_BYTE
+from kvstore.base import codes
+from kvstore.base.codes import INTERNAL_BYTE
 
 DEFAULT_KEPT_BYTES: Final = 64 << 20
 # The value of a version whose true value was purged. Such a version has create_revision 0, unlike all others.

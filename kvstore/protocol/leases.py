@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgpack
 
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     INTERNAL_BYTE,
     LEASE_EXPIRE,
     LEASE_GRANT,

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     COUNT_QUOTAS,
     INTERNAL_BYTE,
     LEASE_OWNERS,

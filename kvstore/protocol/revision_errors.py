@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from kvstore.base.codes import COMPACTED, COMPACTED_TEXT, FUTURE_REVISION
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol_codes import COMPACTED, COMPACTED_TEXT, FUTURE_REVISION
 
 
 def compacted(oldest_revision: int) -> bytes:

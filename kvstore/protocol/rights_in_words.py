@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from kvstore.protocol.frames import prefix_range
-from kvstore.protocol.users import Limits, Right
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADD_KEY,
     ADD_USER,
     ADMINISTERS,
@@ -28,6 +26,8 @@ from kvstore.protocol_codes import (
     TREE,
     WRITES,
 )
+from kvstore.protocol.frames import prefix_range
+from kvstore.protocol.users import Limits, Right
 
 ACTION_NAMES: Final = {
     ADD_USER: "add",

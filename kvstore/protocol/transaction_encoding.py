@@ -15,10 +15,8 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from kvstore import protocol_codes
-from kvstore.protocol.frames import is_integer
-from kvstore.protocol.unpacking import GUARD, UNPACK_ERRORS, error_result
-from kvstore.protocol_codes import (
+from kvstore.base import codes
+from kvstore.base.codes import (
     DELETE,
     MAX_BOUND_BYTES,
     MAX_KEY_BYTES,
@@ -30,6 +28,8 @@ from kvstore.protocol_codes import (
     READ_TXN,
     TXN,
 )
+from kvstore.protocol.frames import is_integer
+from kvstore.protocol.unpacking import GUARD, UNPACK_ERRORS, error_result
 
 OperationCheck = Callable[[list[Any]], bytes | None]
 """Returns the error result of one operation, [op, argument, …], or None."""
@@ -43,20 +43,16 @@ _SHORT_ITEMS: Final = 8
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 MALFORMED_LIST: Final = error_result(
-    protocol_codes.BAD_REQUEST, "a list in a transaction is not a stream of flat msgpack arrays"
+    codes.BAD_REQUEST, "a list in a transaction is not a stream of flat msgpack arrays"
 )
-BAD_LISTS: Final = error_result(protocol_codes.BAD_REQUEST, "a transaction has three lists of type bin")
-BAD_COMPARE: Final = error_result(
-    protocol_codes.BAD_REQUEST, "a compare has target, result, key, range_end, operand"
-)
-COMPARE_KEY_EMPTY: Final = error_result(protocol_codes.EMPTY_KEY, "key is not provided")
-COMPARE_KEY_TOO_LARGE: Final = error_result(
-    protocol_codes.TOO_LARGE, f"a key has at most {MAX_KEY_BYTES} bytes"
-)
-DUPLICATE: Final = error_result(protocol_codes.DUPLICATE_KEY, "duplicate key given in txn request")
-TOO_MANY: Final = error_result(protocol_codes.TOO_MANY_OPERATIONS, "too many operations in txn request")
+BAD_LISTS: Final = error_result(codes.BAD_REQUEST, "a transaction has three lists of type bin")
+BAD_COMPARE: Final = error_result(codes.BAD_REQUEST, "a compare has target, result, key, range_end, operand")
+COMPARE_KEY_EMPTY: Final = error_result(codes.EMPTY_KEY, "key is not provided")
+COMPARE_KEY_TOO_LARGE: Final = error_result(codes.TOO_LARGE, f"a key has at most {MAX_KEY_BYTES} bytes")
+DUPLICATE: Final = error_result(codes.DUPLICATE_KEY, "duplicate key given in txn request")
+TOO_MANY: Final = error_result(codes.TOO_MANY_OPERATIONS, "too many operations in txn request")
 TOO_DEEP: Final = error_result(
-    protocol_codes.TOO_MANY_OPERATIONS, f"transactions are nested more than {MAX_TXN_DEPTH} deep"
+    codes.TOO_MANY_OPERATIONS, f"transactions are nested more than {MAX_TXN_DEPTH} deep"
 )
 
 
@@ -230,12 +226,9 @@ def _compare_error(compare: list[Any]) -> bytes | None:
     target, result, key, range_end, operand = compare
     if not (type(target) is type(result) is int and type(key) is type(range_end) is bytes):
         return BAD_COMPARE
-    if not (
-        protocol_codes.COMPARE_VERSION <= target <= protocol_codes.COMPARE_LEASE
-        and protocol_codes.EQUAL <= result <= protocol_codes.LESS
-    ):
+    if not (codes.COMPARE_VERSION <= target <= codes.COMPARE_LEASE and codes.EQUAL <= result <= codes.LESS):
         return BAD_COMPARE
-    if target == protocol_codes.COMPARE_VALUE:
+    if target == codes.COMPARE_VALUE:
         if type(operand) is not bytes:
             return BAD_COMPARE
     elif not is_integer(operand):

@@ -12,7 +12,7 @@ from typing import Any, Final, NoReturn
 
 import msgpack
 
-from kvstore.protocol_codes import MAX_REQUESTS_PER_FRAME
+from kvstore.base.codes import MAX_REQUESTS_PER_FRAME
 
 
 class MalformedFrame(ValueError):

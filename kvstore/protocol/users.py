@@ -12,10 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from kvstore.protocol.frames import is_integer, range_is_inverted
-from kvstore.protocol.key_paths import normal_path
-from kvstore.protocol.unpacking import MalformedFrame, error_result
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADD_KEY,
     ADD_USER,
     ADMINISTERS,
@@ -48,6 +45,9 @@ from kvstore.protocol_codes import (
     USERS,
     WRITES,
 )
+from kvstore.protocol.frames import is_integer, range_is_inverted
+from kvstore.protocol.key_paths import normal_path
+from kvstore.protocol.unpacking import MalformedFrame, error_result
 
 # The types of each action's arguments, after the name of the user.
 ARGUMENTS: Final[dict[int, tuple[type, ...]]] = {

@@ -30,9 +30,9 @@ import msgpack
 from kvstore.client.fork import register
 from kvstore.client.logger import client_log
 from kvstore.client.results import KeyValue
-from kvstore.durable_files import durable_file, make_durable_directory
 from kvstore.errors import NotApplied
-from kvstore.this_system import folder_lock
+from kvstore.system.durable_files import durable_file, make_durable_directory
+from kvstore.system.this_system import folder_lock
 
 FORMAT_VERSION: Final = 1
 SAVE_SECONDS: Final = 1.0  # the least time between two writes, while the cache follows changes

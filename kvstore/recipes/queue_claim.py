@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from kvstore.base.codes import FINISH, TAKE
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks.queue import KeptLease
 from kvstore.client.locks.turn import Turn
@@ -20,9 +21,8 @@ from kvstore.client.ops.txn import Compare, Operation
 from kvstore.client.steps import Ask, Finish, Send, Steps
 from kvstore.errors import AssentError, LeaseNotFound, MaybeApplied, SpaceExceeded
 from kvstore.protocol import recipes
+from kvstore.protocol.locks import WAITING, line_of, place_body
 from kvstore.protocol.recipes import CLAIM
-from kvstore.protocol.turns import WAITING, line_of, place_body
-from kvstore.protocol_codes import FINISH, TAKE
 from kvstore.recipes.recipe_base import commit
 
 _STALL_MS: Final = 10_000  # how long a free job lies if the first in line was killed

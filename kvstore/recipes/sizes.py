@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from kvstore.client.results import KeyValue
 from kvstore.errors import NotApplied
-from kvstore.protocol.turns import size_in
+from kvstore.protocol.locks import size_in
 
 
 class SizesDiffer(NotApplied):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvstore.protocol.member_notes import note_of
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 from kvstore.state_machine.history.doubtful_times import time_in_words
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.membership import Configuration

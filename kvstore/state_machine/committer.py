@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvstore.base.codes import OK
 from kvstore.protocol.transaction_encoding import Transaction
 from kvstore.protocol.unpacking import Refused
-from kvstore.protocol_codes import OK
 from kvstore.state_machine.apply_budget import ApplyBudget
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.state import State

@@ -15,11 +15,11 @@ from typing import Any, Final, NamedTuple, cast
 
 from msgpack import Packer, unpackb
 
+from kvstore.base.codes import TAG_BYTES
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, OK, PUT, UNPACK_ERRORS
 from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.fields import LEASE, VALUE
 from kvstore.protocol.users import user_tag_of_body
-from kvstore.protocol_codes import TAG_BYTES
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.users import Users
 from kvstore.store.store import Store

@@ -15,13 +15,13 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.base.codes import MAX_QUOTAS, OK, QUOTA_TEXT, SPACE_EXCEEDED, TOO_LARGE
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, VALUE
 from kvstore.protocol.key_paths import below
 from kvstore.protocol.leases import MAX_EXEMPT_BYTES, queue_of
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol_codes import MAX_QUOTAS, OK, QUOTA_TEXT, SPACE_EXCEEDED, TOO_LARGE
 from kvstore.state_machine.rights import Rights, path_text
 from kvstore.store.quotas import Quota
 from kvstore.store.store import Store

@@ -10,11 +10,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Final
 
-from kvstore.protocol import prefix_range
-from kvstore.protocol.key_paths import below
-from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import Right
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADMINISTERS,
     MAX_BOUND_BYTES,
     OPERATES,
@@ -23,6 +19,10 @@ from kvstore.protocol_codes import (
     TREE,
     WRITES,
 )
+from kvstore.protocol import prefix_range
+from kvstore.protocol.key_paths import below
+from kvstore.protocol.unpacking import error_result
+from kvstore.protocol.users import Right
 
 UNKNOWN: Final = error_result(PERMISSION_DENIED, "this user or key was removed")
 

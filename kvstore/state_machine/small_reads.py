@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.base.codes import COUNT_ONLY, KEYS_ONLY, OK, RANGE, SORT_VALUE, UNCOUNTED
 from kvstore.protocol.fields import CREATE_REVISION, KEY, KIND, RANGE_FIELDS, RANGE_SORT_TARGET
 from kvstore.protocol.transaction_encoding import Transaction
-from kvstore.protocol_codes import COUNT_ONLY, KEYS_ONLY, OK, RANGE, SORT_VALUE, UNCOUNTED
 from kvstore.state_machine.query_budget import QueryBudget
 from kvstore.state_machine.sorted_range_reads import Selection
 from kvstore.store.store import Store

@@ -14,6 +14,7 @@ from itertools import islice
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
+from kvstore.base.codes import MAX_INTEGER, SORT_DESCENDING, SORT_KEY, TOO_LARGE, UNCOUNTED
 from kvstore.protocol import KeyValue
 from kvstore.protocol.command_decoding import error_result
 from kvstore.protocol.fields import (
@@ -28,7 +29,6 @@ from kvstore.protocol.fields import (
     VALUE,
     VERSION,
 )
-from kvstore.protocol_codes import MAX_INTEGER, SORT_DESCENDING, SORT_KEY, TOO_LARGE, UNCOUNTED
 from kvstore.state_machine.long_range_reads import Page, PastCounts, range_in_steps
 from kvstore.store.store import Store
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgpack
 
-from kvstore.protocol_codes import FIRST_CLUSTER_VERSION
+from kvstore.base.codes import FIRST_CLUSTER_VERSION
 from kvstore.state_machine.cluster_version import Rules
 from kvstore.state_machine.history.additions import additions, compared_additions
 from kvstore.state_machine.history.history import History

@@ -12,10 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from msgpack import Packer, unpackb
 
-from kvstore.protocol import UNPACK_ERRORS
-from kvstore.protocol.command_decoding import UNGUARDED_BYTES
-from kvstore.protocol.fields import CREATE_REVISION, MOD_REVISION, VALUE, VERSION
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     COMPARE_CREATE,
     COMPARE_MOD,
     COMPARE_VERSION,
@@ -28,6 +25,9 @@ from kvstore.protocol_codes import (
     RANGE,
     TXN,
 )
+from kvstore.protocol import UNPACK_ERRORS
+from kvstore.protocol.command_decoding import UNGUARDED_BYTES
+from kvstore.protocol.fields import CREATE_REVISION, MOD_REVISION, VALUE, VERSION
 from kvstore.state_machine.lease_commands import LeaseCommands
 from kvstore.state_machine.quotas import why_no_room
 from kvstore.state_machine.rights import Rights

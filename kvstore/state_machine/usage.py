@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.base.codes import MAX_USAGE_CHILDREN
 from kvstore.protocol import OK, KeyValue
 from kvstore.protocol.key_paths import AFTER, SEPARATOR, below, normal_path
-from kvstore.protocol_codes import MAX_USAGE_CHILDREN
 from kvstore.state_machine.long_range_reads import PastCounts, range_in_steps
 from kvstore.state_machine.rights import Rights
 from kvstore.store.store import Store

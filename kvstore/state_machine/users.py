@@ -13,20 +13,7 @@ from typing import Any, Final
 
 import msgpack
 
-from kvstore.protocol.limits import NO_USER
-from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import (
-    Limits,
-    Right,
-    User,
-    UserKey,
-    decode_user,
-    removed_user,
-    split_user_tag,
-    user_item,
-    user_tag_of,
-)
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADD_KEY,
     ADD_USER,
     EXCLUDE,
@@ -45,6 +32,19 @@ from kvstore.protocol_codes import (
     TOO_MANY_USERS,
     USER_EXISTS,
     USER_NOT_FOUND,
+)
+from kvstore.protocol.limits import NO_USER
+from kvstore.protocol.unpacking import error_result
+from kvstore.protocol.users import (
+    Limits,
+    Right,
+    User,
+    UserKey,
+    decode_user,
+    removed_user,
+    split_user_tag,
+    user_item,
+    user_tag_of,
 )
 from kvstore.state_machine.rights import KeySet, Rights, span_of
 

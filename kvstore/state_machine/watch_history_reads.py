@@ -12,10 +12,10 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.base.codes import TREE_ONLY
 from kvstore.protocol import MAX_PREVIOUS_BYTES, OK, PREV_KV, KeyValue
 from kvstore.protocol.fields import WATCH_START_REVISION
 from kvstore.protocol.revision_errors import compacted
-from kvstore.protocol_codes import TREE_ONLY
 from kvstore.store.change_history import STEP_VERSIONS, events_in, range_filter
 from kvstore.store.store import Store
 from kvstore.store.versions import RecordBefore, change_revision, change_versions, with_previous

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
-from kvstore.protocol_codes import MAX_INTEGER, MAX_SKEW_MS
+from kvstore.base.codes import MAX_INTEGER, MAX_SKEW_MS
 from kvstore.store.stamps import Stamps
 
 MAX_PERIODS: Final = 64  # beyond this, the two oldest become one

@@ -16,11 +16,11 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from sortedcontainers import SortedList
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, MOD_REVISION, RECORD_FIELDS, VALUE, VERSION
 from kvstore.protocol.history import DEFAULT_KEPT_BYTES, PURGED_VALUE, is_purged
 from kvstore.protocol.key_paths import below, is_at_or_below
-from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.store.checksums import record_sum
 from kvstore.store.fast_sorted_inserts import keys_between
 from kvstore.store.store import SLICE_KEYS, Store

@@ -17,8 +17,8 @@ from collections.abc import Iterable, Iterator, MutableSequence
 from itertools import compress, repeat
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.protocol.history import Author
-from kvstore.protocol_codes import MAX_INTEGER
 
 CHUNK_RUNS: Final = 4096  # that one step of a snapshot looks at
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from dataclasses import replace
 
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.harness.process_cluster import ROOT
 
 WAIT_SECONDS = 120

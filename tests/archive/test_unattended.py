@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.archive.commands import WAIT_SECONDS, Commands
 from tests.harness.encrypted_cluster import KeyedCluster
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import msgpack
 import zmq
 
-from kvstore.key_files import ClientKeys
+from kvstore.system.key_files import ClientKeys
 
 WRITE, READ, STALE_READ = 1, 2, 3
 RESULTS = 129

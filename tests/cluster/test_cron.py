@@ -10,8 +10,8 @@ import pytest
 
 from kvstore.cli import exit_codes
 from kvstore.client import Client, PermissionDenied
-from kvstore.key_files import ClientKeys, new_pair
 from kvstore.recipes import Jobs, Schedule
+from kvstore.system.key_files import ClientKeys, new_pair
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster
 from tests.harness.waiting import wait_for

@@ -19,7 +19,7 @@ from kvstore.etcd.passwords import hashed
 from kvstore.etcd.proxy import Proxy, member_number
 from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
 from tests.harness.encrypted_cluster import KeyedCluster

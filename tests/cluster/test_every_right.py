@@ -15,17 +15,18 @@ from typing import Any, Final
 import pytest
 import zmq
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.client import Client, Compare, KeyChange, KeyValue, Operation, PermissionDenied, Plan, Right
 from kvstore.client.engine.credentials import encrypt
 from kvstore.etcd.passwords import hashed
 from kvstore.etcd.proxy import member_number
 from kvstore.etcd.services.table import BY_GATEWAY_PATH
-from kvstore.key_files import ClientKeys, key_text, new_pair
 from kvstore.protocol import Results, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body
+from kvstore.protocol.locks import turn_body
 from kvstore.protocol.operations import WRITES
-from kvstore.protocol.turns import turn_body
+from kvstore.system.key_files import ClientKeys, key_text, new_pair
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import answers, wait_until_served
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -131,17 +132,15 @@ def test_each_operation_is_refused_to_a_bare_socket(world: World) -> None:
     for name, asker in world.askers.items():
         bodies: dict[int, list[bytes]] = {protocol.WRITE: [], protocol.READ: []}
         for row in TABLE.values():
-            if name not in row.allowed and row.operation != protocol_codes.MAY:  # which no client may send
+            if name not in row.allowed and row.operation != codes.MAY:  # which no client may send
                 is_write = row.operation in WRITES
                 bodies[protocol.WRITE if is_write else protocol.READ].append(row.body(asker))
                 tried.add(row.operation)
         bodies[protocol.STALE_READ] = bodies[protocol.READ]
         for kind, some in bodies.items():
             refused = [result[0] for result in world.ask(name, kind, some)] if some else []
-            assert refused == [protocol_codes.PERMISSION_DENIED] * len(some), (name, kind)
-    assert tried == {row.operation for row in TABLE.values() if row.allowed != EVERYBODY} - {
-        protocol_codes.MAY
-    }
+            assert refused == [codes.PERMISSION_DENIED] * len(some), (name, kind)
+    assert tried == {row.operation for row in TABLE.values() if row.allowed != EVERYBODY} - {codes.MAY}
     assert world.root.range("\0", "\0") == before
 
 
@@ -158,12 +157,12 @@ def test_each_request_beside_the_log_is_refused_to_a_bare_socket(world: World) -
     ):
         allowed = ADMIN if isinstance(request, snapshot_requests.Read) else OPERATORS
         rows.append((protocol.SNAPSHOT, snapshot_requests.encode_snapshot_request(request), allowed))
-    rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.LIST), OPERATORS))
-    rows.append((protocol_codes.CLIENTS, clients.encode_verb(clients.PATHS), ADMIN))
-    rows.append((protocol_codes.WAIT, turn_body(b"/app/lock", 0, 1, 1, 1000), READERS))
+    rows.append((codes.CLIENTS, clients.encode_verb(clients.LIST), OPERATORS))
+    rows.append((codes.CLIENTS, clients.encode_verb(clients.PATHS), ADMIN))
+    rows.append((codes.WAIT, turn_body(b"/app/lock", 0, 1, 1, 1000), READERS))
     for kind, body, allowed in rows:
         for name in others(allowed):
-            assert world.ask(name, kind, [body])[0][0] == protocol_codes.PERMISSION_DENIED, (name, kind, body)
+            assert world.ask(name, kind, [body])[0][0] == codes.PERMISSION_DENIED, (name, kind, body)
     log = {protocol.WRITE, protocol.READ, protocol.STALE_READ}
     judged = {kind for kind, _, _ in rows} | log
     assert judged == protocol.REQUEST_KINDS.keys() - {protocol.STATUS, protocol.METRICS}, "for everybody"

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.peers.etcd_cluster import EtcdCluster, find_etcd
+from kvstore.base.codes import KEY_RANGE, READS
 from kvstore.cli import cli
 from kvstore.cli.exit_codes import GENERAL, NOT_EQUAL, REFUSED, USAGE
 from kvstore.client import Client, Operation
@@ -21,7 +22,6 @@ from kvstore.move.etcd_side import EtcdSide
 from kvstore.move.etcd_users import Accounts, read_accounts
 from kvstore.move.mirror import Mirror
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.etcd.__main__ import assent
 from tests.kvstore.client.fake_server import FakeCluster
 

@@ -7,7 +7,7 @@ import sys
 from dataclasses import replace
 
 from kvstore.client import Client
-from kvstore.key_files import ClusterKeys, new_pair, read_keys, write_client_keys, write_cluster_keys
+from kvstore.system.key_files import ClusterKeys, new_pair, read_keys, write_client_keys, write_cluster_keys
 from tests.cluster.growing import GrowingCluster
 from tests.harness.process_cluster import ROOT
 

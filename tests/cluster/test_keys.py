@@ -14,7 +14,7 @@ from bench.harness import raise_descriptor_limit
 from kvstore.cli import exit_codes
 from kvstore.client import Client, KeyRefused
 from kvstore.client.engine.credentials import encrypt
-from kvstore.key_files import (
+from kvstore.system.key_files import (
     ClientKeys,
     ClusterKeys,
     new_pair,

@@ -10,13 +10,13 @@ import pytest
 from click.testing import CliRunner
 
 from bench.peers.etcd_cluster import EtcdCluster, find_etcd
+from kvstore.base.codes import KEY_RANGE, READS, TREE, WRITES
 from kvstore.cli import cli
 from kvstore.client import Client
 from kvstore.errors import BadRequest
 from kvstore.move.etcd_access import Access
 from kvstore.move.etcd_gateway import EtcdFailed, Gateway
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import KEY_RANGE, READS, TREE, WRITES
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import wait_until_served
 from tests.harness.process_cluster import ProcessCluster

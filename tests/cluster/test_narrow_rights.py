@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli
 from kvstore.client import Client, PermissionDenied
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 
 HIDDEN = "not-for-this-user"

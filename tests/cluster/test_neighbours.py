@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.base.codes import READS, TREE, WRITES
 from kvstore.client import Client, KeyRefused, PermissionDenied, Throttled
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import READS, TREE, WRITES
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.testing.ports import free_ports
 from kvstore.watch.streams_by_key import MAX_SCANNED_STREAMS
 from tests.etcd.dialogue import wait_until_served

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from kvstore.client import Client
-from kvstore.key_files import read_client_keys, write_client_keys
+from kvstore.system.key_files import read_client_keys, write_client_keys
 from tests.harness.balancer import Balancer
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ROOT, ProcessCluster

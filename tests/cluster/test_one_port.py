@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 from kvstore.client import AsyncClient, Client, KeyRefused, PermissionDenied, Unreachable
-from kvstore.key_files import ClientKeys, new_pair
+from kvstore.system.key_files import ClientKeys, new_pair
 from tests.harness.balancer import Balancer, confine
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster

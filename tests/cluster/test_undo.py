@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from kvstore.cli import cli, exit_codes
 from kvstore.client import Client, Compacted
 from kvstore.errors import QuotaExceeded
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.cluster.purged_secret import SECRET, files_with_secret
 from tests.harness.encrypted_cluster import KeyedCluster
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, KeyRefused, PermissionDenied
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 
 WAIT_SECONDS = 20.0

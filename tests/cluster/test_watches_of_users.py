@@ -12,8 +12,8 @@ import zmq
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, PermissionDenied
 from kvstore.client.engine.credentials import encrypt
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.protocol import CLUSTER_TOPIC
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ROOT
 

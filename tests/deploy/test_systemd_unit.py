@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from kvstore.cli import exit_codes
-from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node.config.settings import load_settings
+from kvstore.system.key_files import ClusterKeys, new_pair, write_cluster_keys
 from tests.project.tree import ROOT
 
 FILES = ROOT / "deploy/systemd"

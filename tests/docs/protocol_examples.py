@@ -8,14 +8,14 @@ from __future__ import annotations
 import msgpack
 
 from kvstore import protocol
+from kvstore.base.codes import CLIENTS, WAIT
 from kvstore.client.locks.queue import Place
 from kvstore.client.ops.txn import transaction_call
 from kvstore.protocol import watch
 from kvstore.protocol.admin import ListMembers, encode_admin
 from kvstore.protocol.clients import LIST, encode_verb
+from kvstore.protocol.locks import turn_body
 from kvstore.protocol.snapshot_requests import Open, encode_snapshot_request
-from kvstore.protocol.turns import turn_body
-from kvstore.protocol_codes import CLIENTS, WAIT
 
 KEY, VALUE = b"/app/x", b"30"
 LOCK = b"/lock"

@@ -14,7 +14,7 @@ from kvstore.node.config.rows import FLAG, REACHABLE
 from kvstore.node.config.settings import ROWS
 from kvstore.protocol.metric_names import JOB_SERIES, SERIES
 from kvstore.protocol.operations import READS, WRITES, Needs
-from kvstore.remedies import REMEDIES
+from kvstore.protocol.remedies import REMEDIES
 from tests.campaigns.qualify import runs
 from tests.project.tree import ROOT
 

@@ -2,7 +2,7 @@
 
 import re
 
-from kvstore import protocol_codes
+from kvstore.base import codes
 from kvstore.client.engine import stream_health, timeouts
 from kvstore.client.engine.link import LinkState
 from kvstore.client.engine.watch import Phase
@@ -12,7 +12,7 @@ PAGE = ROOT / "docs" / "client-engine.md"
 
 
 def test_the_timers_are_those_of_the_code():
-    constants = vars(protocol_codes) | vars(stream_health) | vars(timeouts)
+    constants = vars(codes) | vars(stream_health) | vars(timeouts)
     rows = re.findall(r"(?m)^\| `(\w+)` \| ([\d.]+) \|", table(PAGE, "constant"))
     assert rows and [(name, float(seconds)) for name, seconds in rows] == [
         (it, constants[it]) for it, _ in rows

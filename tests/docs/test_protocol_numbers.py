@@ -7,7 +7,8 @@ from collections.abc import Iterable
 
 import pytest
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import admin, operations, snapshot_requests, users
 from kvstore.state_machine import children, lease_commands, sorted_range_reads
 from raft.core.errors import ConfigurationReason, TransferReason
@@ -21,7 +22,7 @@ WRITES = [each.name.upper() for each in operations.WRITES.values() if each.name 
 READS = [each.name.upper() for each in operations.READS.values()]
 CODE = r"^\| (\d+) \| ([a-z_]+) \|"
 UNITS = {"MiB": 1 << 20}
-LIMITED = (protocol_codes, protocol, snapshot_requests, children, lease_commands, sorted_range_reads)
+LIMITED = (codes, protocol, snapshot_requests, children, lease_commands, sorted_range_reads)
 
 
 def section(number: int) -> str:
@@ -41,29 +42,27 @@ def rows_of(text: str, pattern: str) -> dict[int, str]:
 
 
 def of_codes(names: Iterable[str]) -> dict[int, str]:
-    return {getattr(protocol_codes, name): name.lower() for name in names}
+    return {getattr(codes, name): name.lower() for name in names}
 
 
 def test_each_kind_of_request_is_in_its_table() -> None:
-    assert rows(2, r"^\| (\d+) \| (\w+) \|") == protocol_codes.REQUEST_KINDS
+    assert rows(2, r"^\| (\d+) \| (\w+) \|") == codes.REQUEST_KINDS
 
 
 def test_each_operation_is_in_its_table() -> None:
     assert rows(4, r"^\| (\d+) ([A-Z_]+)\b") == of_codes(WRITES)
     assert rows(5, r"^\| (\d+) ([A-Z_]+) \|") == of_codes(READS)
     internal = {int(number) for number in re.findall(r"`\[(\d+), time, ", section(14))}
-    assert internal == {protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE}
+    assert internal == {codes.LEASE_TICK, codes.LEASE_EXPIRE}
 
 
 def test_each_code_is_in_the_table_of_where_it_comes() -> None:
     results, refusals = section(6).split("| refused | name |")
     assert "| result | name |" in results
-    refused = {
-        code: name for code, name in protocol_codes.CODE_NAMES.items() if code >= protocol_codes.NOT_LEADER
-    }
+    refused = {code: name for code, name in codes.CODE_NAMES.items() if code >= codes.NOT_LEADER}
     assert rows_of(refusals, CODE) == refused
     assert rows_of(results, CODE) == {
-        code: name for code, name in protocol_codes.CODE_NAMES.items() if code not in refused
+        code: name for code, name in codes.CODE_NAMES.items() if code not in refused
     }
 
 
@@ -82,32 +81,32 @@ def test_each_operation_on_a_snapshot_is_in_its_table() -> None:
 def test_each_target_and_each_sign_of_a_compare_is_in_its_table() -> None:
     targets = rows(15, r"^\| (\d) \| (\w+)\b")
     assert targets == {
-        protocol_codes.COMPARE_VERSION: "version",
-        protocol_codes.COMPARE_CREATE: "create_revision",
-        protocol_codes.COMPARE_MOD: "mod_revision",
-        protocol_codes.COMPARE_VALUE: "value",
-        protocol_codes.COMPARE_LEASE: "lease",
+        codes.COMPARE_VERSION: "version",
+        codes.COMPARE_CREATE: "create_revision",
+        codes.COMPARE_MOD: "mod_revision",
+        codes.COMPARE_VALUE: "value",
+        codes.COMPARE_LEASE: "lease",
     }
     signs = re.findall(r"\| \| (\d) \| ([\w ]+)", section(15))
     words = {int(number): " ".join(name.split()) for number, name in signs}
     assert words == {
-        protocol_codes.EQUAL: "equal to",
-        protocol_codes.NOT_EQUAL: "not equal",
-        protocol_codes.GREATER: "greater",
-        protocol_codes.LESS: "less",
+        codes.EQUAL: "equal to",
+        codes.NOT_EQUAL: "not equal",
+        codes.GREATER: "greater",
+        codes.LESS: "less",
     }
 
 
 def test_each_change_of_a_user_and_each_right_is_in_its_table() -> None:
     changes = "\n".join(re.findall(r"^\| (\d+ [A-Z]+_?[^|]*) \|", section(17), re.MULTILINE))
     actions = {int(number): name for number, name in re.findall(r"(\d+) ([A-Z_]+)", changes)}
-    assert actions == {getattr(protocol_codes, name): name for name in actions.values()}
+    assert actions == {getattr(codes, name): name for name in actions.values()}
     assert actions.keys() == users.ARGUMENTS.keys()
     bits = {
         name: 1 << int(bit) for bit, name in re.findall(r"^\| bit (\d), (\w+) \|", section(17), re.MULTILINE)
     }
     assert bits == {
-        name: getattr(protocol_codes, name.upper()) for name in ("reads", "writes", "operates", "administers")
+        name: getattr(codes, name.upper()) for name in ("reads", "writes", "operates", "administers")
     }
 
 
@@ -115,19 +114,19 @@ def test_each_flag_and_each_sort_target_is_in_its_table() -> None:
     [flags] = re.findall(r"^\| `flags` \| (.+)", section(5), re.MULTILINE)
     bits = {name: 1 << int(bit) for bit, name in re.findall(r"bit (\d) ([\w ]+):", flags)}
     assert bits == {
-        "keys only": protocol_codes.KEYS_ONLY,
-        "count only": protocol_codes.COUNT_ONLY,
-        "uncounted": protocol_codes.UNCOUNTED,
+        "keys only": codes.KEYS_ONLY,
+        "count only": codes.COUNT_ONLY,
+        "uncounted": codes.UNCOUNTED,
     }
     [targets] = re.findall(r"^\| `sort_target` \| (.+)", section(5), re.MULTILINE)
     assert rows_of(targets, r"(\d) ([a-z]+)") == {
-        getattr(protocol_codes, f"SORT_{name.upper()}"): name
+        getattr(codes, f"SORT_{name.upper()}"): name
         for name in ("none", "key", "version", "create", "mod", "value")
     }
     kept = re.findall(r"^\| bit (\d) \| PUT \|.*?`(\w+)`", section(4), re.MULTILINE)
     assert {name: 1 << int(bit) for bit, name in kept} == {
-        "value": protocol_codes.IGNORE_VALUE,
-        "lease": protocol_codes.IGNORE_LEASE,
+        "value": codes.IGNORE_VALUE,
+        "lease": codes.IGNORE_LEASE,
     }
 
 

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client
-from kvstore.key_files import write_client_keys
 from kvstore.loadgen.status import node_status
+from kvstore.system.key_files import write_client_keys
 from kvstore.testing.ports import free_ports
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import environment

@@ -17,7 +17,7 @@ import pytest
 import zmq
 
 from kvstore.client import Client
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from kvstore.testing.ports import free_ports
 from tests.docs.zeromq_programs import EXAMPLE
 from tests.harness.encrypted_cluster import KeyedCluster

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import CLUSTER_VERSION
 from kvstore.protocol.admin import (
     AddMember,
     DemoteMember,
@@ -14,7 +15,6 @@ from kvstore.protocol.admin import (
     ReplaceMember,
     WantVoters,
 )
-from kvstore.protocol_codes import CLUSTER_VERSION
 from kvstore.seeds import founding
 from raft.actor_messages import NodeFenced
 from tests.forming import stories

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import archives, history, leases, limits, recipes
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import user_body, user_tag_of
@@ -32,7 +33,7 @@ DATE_MS = 1_800_000_000_000
 # The reads whose answers the descriptions have. Stamps are in no result of a write, and in no fingerprint.
 HISTORY_READS = (history.log_body(b"\0", b"\0"), history.kept_paths_body())
 
-_PUT, _DELETE, _RANGE = protocol_codes.PUT, protocol_codes.DELETE, protocol_codes.RANGE
+_PUT, _DELETE, _RANGE = codes.PUT, codes.DELETE, codes.RANGE
 
 
 def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], None]) -> None:
@@ -46,16 +47,16 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
         history.time_body(DATE_MS - 1),  # too early
         begin_body(DATE_MS),
         history.name_body(session, "", "billing", "web1"),
-        put(session, 1, 0, b"a", b"2", flags=protocol_codes.PREV_KV),
-        put(session, 1, 0, b"a", b"2", flags=protocol_codes.PREV_KV),  # sent again
+        put(session, 1, 0, b"a", b"2", flags=codes.PREV_KV),
+        put(session, 1, 0, b"a", b"2", flags=codes.PREV_KV),  # sent again
         put(0, 0, 0, b"binary\0\xff", bytes(range(256))),
         put(0, 0, 0, b"b", b"gone"),
-        delete(session, 2, 1, b"b", flags=protocol_codes.PREV_KV),
+        delete(session, 2, 1, b"b", flags=codes.PREV_KV),
         leases.grant_body(session, 3, 2, 60, 77),
         leases.grant_body(0, 0, 0, 10),
         put(0, 0, 0, b"leased", b"v", lease=77),
-        put(0, 0, 0, b"leased", b"w", flags=protocol_codes.IGNORE_LEASE),
-        put(0, 0, 0, b"leased", b"", lease=77, flags=protocol_codes.IGNORE_VALUE),
+        put(0, 0, 0, b"leased", b"w", flags=codes.IGNORE_LEASE),
+        put(0, 0, 0, b"leased", b"", lease=77, flags=codes.IGNORE_VALUE),
         None,
     ):
         apply(body)
@@ -91,9 +92,9 @@ def kept_paths() -> list[bytes]:
 def version_4() -> list[bytes]:
     """A command that comes too early, the raise, a clock that is ahead for a while, and all that is new."""
     put, day_ms = protocol.put_body, 86_400_000
-    rehash = user_body(0, 0, 0, protocol_codes.REHASH_PASSWORD, "limited", b"hash of etcd", b"own hash")
+    rehash = user_body(0, 0, 0, codes.REHASH_PASSWORD, "limited", b"hash of etcd", b"own hash")
     return [
-        user_body(0, 0, 0, protocol_codes.SET_PASSWORD, "limited", b"hash of etcd"),
+        user_body(0, 0, 0, codes.SET_PASSWORD, "limited", b"hash of etcd"),
         rehash,
         set_time_body(0, 0, 0),
         *version_bodies(4, DATE_MS + 3000),
@@ -126,7 +127,7 @@ def version_5(session: int) -> list[bytes]:
 
 def version_6() -> list[bytes]:
     """A command that comes too early, the raise, and each way of each recipe."""
-    absent = encode_list([(protocol_codes.COMPARE_VERSION, protocol_codes.EQUAL, b"/t", b"", 0)])
+    absent = encode_list([(codes.COMPARE_VERSION, codes.EQUAL, b"/t", b"", 0)])
     now_ms, large = DATE_MS + 10_000, bytes(300)
     turns = [rate(b"/r", 2, 1000, 500)] * 3 + [rate(b"/r", 2, 1000, 1000), rate(b"/runs", 5000, 60_000)] * 2
     counters = [add(by=-5), add(by=7), add(b"c"), put_ttl(), put_ttl(ttl=99)]
@@ -145,10 +146,10 @@ def version_6() -> list[bytes]:
         *version_bodies(6, now_ms),
         *(leases.grant_body(0, 0, 0, 60, lease) for lease in (90, 91, 92)),
         *map(body_of, (*turns, rate(b"/r", 2, 1000, 0, now_ms + 1000, 0), *counters, *jobs, *work)),
-        protocol.write_body(protocol_codes.PUT_TTL, 0, 0, 0, b"/t", b"", 5, 0, absent),
+        protocol.write_body(codes.PUT_TTL, 0, 0, 0, b"/t", b"", 5, 0, absent),
         history.with_message(body_of(put_ttl(b"/t2")), "why"),
         protocol.delete_body(0, 0, 0, b"/t2"),
-        protocol.put_body(0, 0, 0, b"/runs", b"", flags=protocol_codes.IGNORE_LEASE),
+        protocol.put_body(0, 0, 0, b"/runs", b"", flags=codes.IGNORE_LEASE),
         history.time_body(now_ms + 100),
         *map(body_of, (*later, finish(90, ends_lease=1))),
         history.time_body(now_ms - 4000),
@@ -180,33 +181,33 @@ def new_rules() -> list[bytes]:
         protocol.put_body(0, 0, 0, b"/full/b", b"too many bytes"),
         protocol.put_body(0, 0, 0, b"/full", b""),
         protocol.put_body(0, 0, 0, b"/full/", b""),
-        user_body(0, 0, 0, protocol_codes.ADD_USER, "limited"),
-        user_body(0, 0, 0, protocol_codes.SET_LIMIT, "limited", 2, 1),
+        user_body(0, 0, 0, codes.ADD_USER, "limited"),
+        user_body(0, 0, 0, codes.SET_LIMIT, "limited", 2, 1),
     ]
 
 
 def _users(log: Log, apply: Callable[[bytes | None], object]) -> None:
     """Every change of a user, and commands of users: some are refused, and one is sent again later."""
-    web, own = (protocol_codes.TREE, b"/app/web", b""), (protocol_codes.NO_KEYS, b"", b"")
+    web, own = (codes.TREE, b"/app/web", b""), (codes.NO_KEYS, b"", b"")
     for action, name, *arguments in (
-        (protocol_codes.ADD_USER, "operators"),
-        (protocol_codes.GRANT, "operators", protocol_codes.OPERATES, *own),
-        (protocol_codes.ADD_USER, "web"),
-        (protocol_codes.GRANT, "web", protocol_codes.READS | protocol_codes.WRITES, *web),
-        (protocol_codes.GRANT, "web", protocol_codes.READS, protocol_codes.KEY_RANGE, b"a", b"c"),
-        (protocol_codes.INCLUDE, "web", b"operators"),
-        (protocol_codes.INCLUDE, "operators", b"web"),
-        (protocol_codes.EXCLUDE, "web", b"operators"),
-        (protocol_codes.SET_PASSWORD, "web", b"salt and hash"),
-        (protocol_codes.SET_LOGIN, "", 1),
-        (protocol_codes.ADD_KEY, "web", b"old host", b"o" * 32),
-        (protocol_codes.REMOVE_KEY, "web", b"old host"),
-        (protocol_codes.GRANT, "web", protocol_codes.WRITES, protocol_codes.KEY_RANGE, b"a", b"c"),
-        (protocol_codes.REVOKE, "web", protocol_codes.WRITES, protocol_codes.KEY_RANGE, b"a", b"c"),
-        (protocol_codes.GRANT, "nobody", protocol_codes.WRITES, protocol_codes.KEY_RANGE, b"a", b"c"),
-        (protocol_codes.ADD_USER, "gone"),
-        (protocol_codes.REMOVE_USER, "gone"),
-        (protocol_codes.ADD_KEY, "web", b"host", b"k" * 32),
+        (codes.ADD_USER, "operators"),
+        (codes.GRANT, "operators", codes.OPERATES, *own),
+        (codes.ADD_USER, "web"),
+        (codes.GRANT, "web", codes.READS | codes.WRITES, *web),
+        (codes.GRANT, "web", codes.READS, codes.KEY_RANGE, b"a", b"c"),
+        (codes.INCLUDE, "web", b"operators"),
+        (codes.INCLUDE, "operators", b"web"),
+        (codes.EXCLUDE, "web", b"operators"),
+        (codes.SET_PASSWORD, "web", b"salt and hash"),
+        (codes.SET_LOGIN, "", 1),
+        (codes.ADD_KEY, "web", b"old host", b"o" * 32),
+        (codes.REMOVE_KEY, "web", b"old host"),
+        (codes.GRANT, "web", codes.WRITES, codes.KEY_RANGE, b"a", b"c"),
+        (codes.REVOKE, "web", codes.WRITES, codes.KEY_RANGE, b"a", b"c"),
+        (codes.GRANT, "nobody", codes.WRITES, codes.KEY_RANGE, b"a", b"c"),
+        (codes.ADD_USER, "gone"),
+        (codes.REMOVE_USER, "gone"),
+        (codes.ADD_KEY, "web", b"host", b"k" * 32),
     ):
         apply(user_body(0, 0, 0, action, name, *arguments))
     mark = user_tag_of(log.machine.applied_index)
@@ -241,16 +242,16 @@ def _leases(log: Log) -> list[bytes]:
 def _transactions(session: int) -> list[bytes]:
     compares = encode_list(
         [
-            (protocol_codes.COMPARE_VALUE, protocol_codes.EQUAL, b"a", b"", b"2"),
-            (protocol_codes.COMPARE_VERSION, protocol_codes.GREATER, b"a", b"", 1),
-            (protocol_codes.COMPARE_CREATE, protocol_codes.LESS, b"a", b"b", 1000),
-            (protocol_codes.COMPARE_MOD, protocol_codes.NOT_EQUAL, b"a", b"", 1000),
-            (protocol_codes.COMPARE_LEASE, protocol_codes.EQUAL, b"leased", b"", 77),
+            (codes.COMPARE_VALUE, codes.EQUAL, b"a", b"", b"2"),
+            (codes.COMPARE_VERSION, codes.GREATER, b"a", b"", 1),
+            (codes.COMPARE_CREATE, codes.LESS, b"a", b"b", 1000),
+            (codes.COMPARE_MOD, codes.NOT_EQUAL, b"a", b"", 1000),
+            (codes.COMPARE_LEASE, codes.EQUAL, b"leased", b"", 77),
         ]
     )
-    nested = (protocol_codes.TXN, b"", encode_list([(_PUT, b"nested", b"n", 0, 0)]), b"")
+    nested = (codes.TXN, b"", encode_list([(_PUT, b"nested", b"n", 0, 0)]), b"")
     then = [
-        (_PUT, b"c", b"of a transaction", 0, protocol_codes.PREV_KV),
+        (_PUT, b"c", b"of a transaction", 0, codes.PREV_KV),
         (_DELETE, b"b", b"c", 0),
         (_RANGE, b"a", b"d", 10, 0, 0),
         (
@@ -259,9 +260,9 @@ def _transactions(session: int) -> list[bytes]:
             b"d",
             0,
             0,
-            protocol_codes.KEYS_ONLY,
-            protocol_codes.SORT_MOD,
-            protocol_codes.SORT_DESCENDING,
+            codes.KEYS_ONLY,
+            codes.SORT_MOD,
+            codes.SORT_DESCENDING,
             0,
             0,
             0,
@@ -270,7 +271,7 @@ def _transactions(session: int) -> list[bytes]:
         nested,
     ]
     other = encode_list([(_PUT, b"else", b"e", 0, 0)])
-    fails = encode_list([(protocol_codes.COMPARE_VERSION, protocol_codes.EQUAL, b"a", b"", 0)])
+    fails = encode_list([(codes.COMPARE_VERSION, codes.EQUAL, b"a", b"", 0)])
     return [
         transaction_body(session, 4, 3, compares, encode_list(then), other),
         transaction_body(0, 0, 0, fails, encode_list(then[:1]), other),

@@ -6,7 +6,7 @@ from pathlib import Path
 from shutil import unpack_archive
 
 from kvstore.client import Client
-from kvstore.key_files import ClientKeys, read_client_keys
+from kvstore.system.key_files import ClientKeys, read_client_keys
 from tests.harness.process_cluster import ProcessCluster
 
 WAIT_SECONDS = 30.0

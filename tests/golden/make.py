@@ -13,19 +13,20 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
 from kvstore.archive.encrypted_storage import EncryptedStorage
 from kvstore.archive.owner import FORMAT_VERSION as ARCHIVE_VERSION
 from kvstore.archive.storage import Directory
 from kvstore.backup import encryption
 from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import salvage
-from kvstore.key_files import write_encryption_key
+from kvstore.base import codes
 from kvstore.protocol import history, leases
 from kvstore.protocol.command_decoding import decode_write, unwrapped
 from kvstore.protocol.operations import WRITES
 from kvstore.protocol.users import split_user_tag, user_body, user_tag_of, users_body
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION as STATE_VERSION
+from kvstore.system.key_files import write_encryption_key
 from raft.core.entries import EntryBatch, HardState
 from raft.core.membership import Configuration
 from raft.disk.data_directory import FORMAT_VERSION as IDENTITY_VERSION
@@ -231,15 +232,15 @@ def make_backup(target: Path) -> dict[str, object]:
 
 def make_state(target: Path) -> dict[str, object]:
     """A snapshot of the store: users, records, deleted ones, leases, and sessions with their results."""
-    log, reads_and_writes = Log(), protocol_codes.READS | protocol_codes.WRITES
+    log, reads_and_writes = Log(), codes.READS | codes.WRITES
     for action, name, *arguments in (
-        (protocol_codes.ADD_USER, "web"),
-        (protocol_codes.GRANT, "web", protocol_codes.READS, protocol_codes.TREE, b"/app", b""),
-        (protocol_codes.ADD_USER, "all"),
-        (protocol_codes.GRANT, "all", reads_and_writes, protocol_codes.KEY_RANGE, b"\0", b"\0"),
-        (protocol_codes.INCLUDE, "all", b"web"),
-        (protocol_codes.SET_PASSWORD, "all", b"salt and hash"),
-        (protocol_codes.ADD_KEY, "all", b"host", b"k" * 32),
+        (codes.ADD_USER, "web"),
+        (codes.GRANT, "web", codes.READS, codes.TREE, b"/app", b""),
+        (codes.ADD_USER, "all"),
+        (codes.GRANT, "all", reads_and_writes, codes.KEY_RANGE, b"\0", b"\0"),
+        (codes.INCLUDE, "all", b"web"),
+        (codes.SET_PASSWORD, "all", b"salt and hash"),
+        (codes.ADD_KEY, "all", b"host", b"k" * 32),
     ):
         log.apply(user_body(0, 0, 0, action, name, *arguments))
     mark = user_tag_of(log.machine.applied_index)

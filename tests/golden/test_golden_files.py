@@ -16,8 +16,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
 from kvstore.backup.restore import restore_node
+from kvstore.base import codes
 from kvstore.cli import cli
 from kvstore.protocol import command_decoding as operations
 from kvstore.protocol import leases as protocol_lease
@@ -265,14 +266,14 @@ def test_the_golden_nodes_have_every_command_that_a_log_may_have(tmp_path: Path)
         found |= {command[3] for command in commands if not isinstance(command, bytes)}
         disk.close()
         data.close()
-    assert found == WRITES.keys() - {protocol_codes.RAISE_RESTORED}, "which the restored node has"
+    assert found == WRITES.keys() - {codes.RAISE_RESTORED}, "which the restored node has"
     assert READS.keys() == operations._READ_CHECKS.keys()
     assert found == operations._WRITE_CHECKS.keys() | {
-        *(protocol_codes.LEASE_TICK, protocol_codes.LEASE_EXPIRE),
-        *(protocol_codes.SWITCH_RULES, protocol_codes.COUNT_QUOTAS),
-        *(protocol_codes.BEGIN_HISTORY, protocol_codes.TELL_TIME),
-        *(protocol_codes.NAME_SESSION, protocol_codes.AGE_KEPT),
-        *(protocol_codes.RAISE_VERSION, protocol_codes.CLOCK_STEPPED),
+        *(codes.LEASE_TICK, codes.LEASE_EXPIRE),
+        *(codes.SWITCH_RULES, codes.COUNT_QUOTAS),
+        *(codes.BEGIN_HISTORY, codes.TELL_TIME),
+        *(codes.NAME_SESSION, codes.AGE_KEPT),
+        *(codes.RAISE_VERSION, codes.CLOCK_STEPPED),
     }
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.cluster.mixed_cluster import WAIT_SECONDS, MixedCluster, check_states
 from tests.docs.tour import environment
 from tests.golden.releases import LAST, unpack_program

@@ -23,8 +23,8 @@ from kvstore.client.engine.credentials import encrypt
 from kvstore.etcd.proto import admin
 from kvstore.etcd.proto import messages as etcd
 from kvstore.etcd.proto.codec import encode
-from kvstore.key_files import ClientKeys
 from kvstore.protocol.watch import stream_topic
+from kvstore.system.key_files import ClientKeys
 from tests.greed.limits import ARE_REAL, limit
 from tests.lab.etcd_channel import Channel
 from tests.lab.etcd_client import KV

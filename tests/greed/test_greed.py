@@ -21,7 +21,7 @@ from click.testing import CliRunner, Result
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
 from kvstore.etcd.passwords import hashed
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.testing.ports import free_ports
 from tests.etcd.dialogue import wait_until_served
 from tests.greed import hogs

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from kvstore.key_files import ClientKeys, ClusterKeys, new_pair, write_cluster_keys
+from kvstore.system.key_files import ClientKeys, ClusterKeys, new_pair, write_cluster_keys
 from tests.harness.process_cluster import ProcessCluster
 
 

@@ -13,7 +13,6 @@ from typing import Any
 
 from actors import ManualClock, MemoryClient, MemoryNetwork, System
 from kvstore import protocol
-from kvstore.key_files import ClusterKeys
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.find_own_cluster import Origin
@@ -21,6 +20,7 @@ from kvstore.node.node import LIMITS
 from kvstore.node.wiring import build_system
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.admin import AdminRequest, Membership, decode_membership, encode_admin
+from kvstore.system.key_files import ClusterKeys
 from raft.core.ready import Right
 from raft.fence_mark import MemoryFence
 from raft.storage import MemoryStorage

@@ -7,7 +7,7 @@ from random import Random
 import msgpack
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.transaction_encoding import encode_list
 
 MOST_MS = 10**12

@@ -7,7 +7,7 @@ from random import Random
 import msgpack
 
 from kvstore import protocol
-from kvstore.protocol_codes import MAX_WAITS_PER_FRAME, PLACE, TURN, WAIT
+from kvstore.base.codes import MAX_WAITS_PER_FRAME, PLACE, TURN, WAIT
 
 NO_NAMES = [None, True, 7, "/7", [], {}, 1.5]
 NO_NUMBERS = [None, True, -1, 1.5, "7", b"7", [], {}, 2**63, 2**64 - 1]

@@ -2,7 +2,7 @@
 
 import msgpack
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.history import version_body
 
 

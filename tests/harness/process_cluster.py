@@ -20,9 +20,9 @@ from typing import Any, Self
 
 import psutil
 
-from kvstore.key_files import ClientKeys
 from kvstore.loadgen.status import node_status
 from kvstore.protocol.endpoints import spans_machines
+from kvstore.system.key_files import ClientKeys
 from kvstore.testing.ports import free_ports
 from tests.harness.waiting import WAIT_SECONDS, WaitedInVain, wait_for
 

@@ -14,11 +14,17 @@ import pytest
 
 from actors import EndpointUnusable, System
 from kvstore.client import Client
-from kvstore.key_files import ClusterKeys, KeyFileUnusable, new_pair, read_cluster_keys, write_cluster_keys
 from kvstore.node import key_file_watch
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.process.tls import Certificate
 from kvstore.protocol.admin import AddMember
+from kvstore.system.key_files import (
+    ClusterKeys,
+    KeyFileUnusable,
+    new_pair,
+    read_cluster_keys,
+    write_cluster_keys,
+)
 from raft.changes import Verb
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 from tests.kvstore.cli.node_process import ROOT, WAIT_SECONDS

@@ -16,8 +16,8 @@ from random import Random
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvstore.health.quantiles import quantile
-from kvstore.http.rates import increase
-from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
+from kvstore.http.monitor.rates import increase
+from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from tests.lab.faults import Nemesis
 from tests.lab.files import read_whole, write_whole
 from tests.lab.hosts import Lab, warn_if_missing

@@ -22,7 +22,7 @@ from kvstore.client import AsyncClient, Client
 from kvstore.client.engine.credentials import encrypt
 from kvstore.client.range_results import decode_range
 from kvstore.errors import AssentError, SpaceExceeded
-from kvstore.key_files import read_client_keys
+from kvstore.system.key_files import read_client_keys
 from tests.lab.files import read_whole, write_whole
 from tests.lab.judge import Content, Evidence, Statuses, complaints_of, silences
 from tests.lab.records import outcomes, read_round, write_changes

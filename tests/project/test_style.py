@@ -89,7 +89,7 @@ def _without_exceptions(path: Path) -> str:
     if path == Path("tests/project/test_errors_travel.py"):  # it loads only what it has just pickled itself
         code = code.replace("import pickle\n", "\n")
     if path == Path("kvstore/protocol/__init__.py"):  # the same holds for the numbers of the protocol
-        code = code.replace("from kvstore.protocol_codes import *", "import kvstore.protocol_codes")
+        code = code.replace("from kvstore.base.codes import *", "import kvstore.base.codes")
     return code
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from actors.connection_permissions import EVERYTHING, KeyPair
-from kvstore.key_files import ClusterKeys
 from kvstore.node.connection_permissions import NodeGuard
+from kvstore.system.key_files import ClusterKeys
 
 
 class SimulatedGuard(NodeGuard):

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from kvstore import protocol
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADD_KEY,
     ADD_USER,
     CHANGE_USER,

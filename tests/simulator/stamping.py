@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgpack
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, BY_WRITE, log_body
 from tests.simulator.model import StoreModel
 from tests.simulator.tracing import Trace, Violation

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgpack
 
-from kvstore.protocol_codes import INTERNAL_BYTE, LEASE_EXPIRE, LEASE_TICK
+from kvstore.base.codes import INTERNAL_BYTE, LEASE_EXPIRE, LEASE_TICK
 from kvstore.state_machine.lease_clock import Count
 from kvstore.state_machine.lease_expiry import GRAIN_SECONDS, LOOK_SECONDS
 from raft.core.entries import EntryBatch, Index, Term

@@ -12,10 +12,10 @@ from typing import Any
 
 from actors import MemoryClient
 from kvstore import protocol
+from kvstore.base.codes import UPGRADE_NEEDED
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.history import with_message
 from kvstore.protocol.key_paths import below
-from kvstore.protocol_codes import UPGRADE_NEEDED
 from tests.harness.bodies import keep_body
 from tests.simulator.cluster import Cluster
 from tests.simulator.history import History, Seen

@@ -17,7 +17,7 @@ from kvstore.errors import UserExists
 if TYPE_CHECKING:
     from kvstore.cli.admin.kubernetes_api import Kubernetes
     from kvstore.client import Client
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 USER: Final = "chart_backup"  # the chart's schema lets no first user have this name
 KEY_FILE: Final = "backup.key"
@@ -74,12 +74,12 @@ class BackupSecret:
         self._kubernetes.put_secret(self._name, {KEY_FILE: renewed, IS_NEW: NO, MAY_BE_EMPTY: NO})
 
     def _new_key(self) -> dict[str, bytes]:
-        from kvstore.key_files import new_pair
+        from kvstore.system.key_files import new_pair
 
         return {KEY_FILE: _text_of(replace(self._root, name=USER, pair=new_pair())), IS_NEW: YES}
 
 
 def _text_of(keys: ClientKeys) -> bytes:
-    from kvstore.key_files import client_keys_lines
+    from kvstore.system.key_files import client_keys_lines
 
     return "\n".join([*client_keys_lines(keys), ""]).encode()

@@ -17,16 +17,16 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from kvstore.base.default_endpoints import LOCAL_CLUSTER
 from kvstore.cli import escapes, exit_codes, output
 from kvstore.cli.admin.rival_clusters import better_endpoints
 from kvstore.cli.admin.status import BY_NAME_SECONDS, unheard_by_name
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.default_endpoints import LOCAL_CLUSTER
 from kvstore.errors import AssentError, PermissionDenied
 from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
-from kvstore.this_system import socket_file_family
+from kvstore.system.this_system import socket_file_family
 
 if TYPE_CHECKING:
     from kvstore.client import Client, KeptPath

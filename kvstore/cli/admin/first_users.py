@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvstore.cli.admin.kubernetes_api import Kubernetes
     from kvstore.client import Client
     from kvstore.client.ops.users import Rights
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 NOTES: Final = "assent/first-users/"  # without a first slash, so that no path of a program has them
 LOCK: Final = "assent/first-users-lock"
@@ -106,8 +106,8 @@ def _make_missing(
 
 def _make(client: Client, root: ClientKeys, kubernetes: Kubernetes, secret: str, user: FirstUser) -> None:
     """Makes new credentials even if the secret has some: those may have been removed because they leaked."""
-    from kvstore.key_files import ROOT, client_keys_lines, new_pair
     from kvstore.process.passwords import hashed
+    from kvstore.system.key_files import ROOT, client_keys_lines, new_pair
 
     files: dict[str, bytes] = {}
     password = _password_in(kubernetes, user.password_secret) if user.password_secret else ""

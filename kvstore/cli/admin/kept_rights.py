@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from kvstore.base.codes import ADMINISTERS, NO_KEYS, WRITES
 from kvstore.protocol.rights_in_words import right_text
 from kvstore.protocol.users import Right, User
-from kvstore.protocol_codes import ADMINISTERS, NO_KEYS, WRITES
 from kvstore.state_machine.rights import KeySet, spans_of
 
 

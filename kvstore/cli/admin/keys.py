@@ -14,7 +14,7 @@ from kvstore.cli import Group, output
 from kvstore.cli.options import Invocation, parse_endpoints
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys, ClusterKeys
+    from kvstore.system.key_files import ClientKeys, ClusterKeys
 
 CLUSTER_FILE = Path("cluster.key")
 ROOT_FILE = Path("root.key")
@@ -42,7 +42,7 @@ def new(endpoints: tuple[str, ...]) -> None:
 
     They are two files in this directory: cluster.key for all nodes, and root.key for you.
     """
-    from kvstore.key_files import (
+    from kvstore.system.key_files import (
         ClusterKeys,
         KeyFileUnusable,
         new_pair,
@@ -74,7 +74,7 @@ def root(cluster_file: Path, force: bool) -> None:
 
     So you are never locked out, as long as a node has its file.
     """
-    from kvstore.key_files import KeyFileUnusable, read_cluster_keys, write_client_keys
+    from kvstore.system.key_files import KeyFileUnusable, read_cluster_keys, write_client_keys
 
     derived = read_cluster_keys(cluster_file).root_client()
     if ROOT_FILE.exists() and not force:
@@ -97,7 +97,12 @@ def rotate(cluster_file: Path, client_files: tuple[Path, ...]) -> None:
     Run this three times, and do what it says after each. No node restarts, and clients go on. CLIENT_FILES
     are key files of root and of users, which are renewed, too.
     """
-    from kvstore.key_files import cluster_keys_line, read_cluster_keys, write_client_keys, write_cluster_keys
+    from kvstore.system.key_files import (
+        cluster_keys_line,
+        read_cluster_keys,
+        write_client_keys,
+        write_cluster_keys,
+    )
 
     former = read_cluster_keys(cluster_file)
     rotated = former.rotated()
@@ -127,7 +132,7 @@ def rotate(cluster_file: Path, client_files: tuple[Path, ...]) -> None:
 
 def _renewed(file: Path, former: ClusterKeys, rotated: ClusterKeys) -> ClientKeys:
     """Returns the content of a client's key file after a step of the rotation. Raises KeyFileUnusable."""
-    from kvstore.key_files import KeyFileUnusable, read_client_keys
+    from kvstore.system.key_files import KeyFileUnusable, read_client_keys
 
     found = read_client_keys(file)
     if not set(found.cluster_keys) & set(former.known):
@@ -161,7 +166,7 @@ def renew_endpoints(invocation: Invocation, files: tuple[Path, ...], given: tupl
 
     Example: assent --keys web.key --endpoints tcp://10.0.0.4:7001 keys endpoints web.key
     """
-    from kvstore.key_files import ClientKeys, KeyFileUnusable, read_keys, write_endpoints
+    from kvstore.system.key_files import ClientKeys, KeyFileUnusable, read_keys, write_endpoints
 
     found = {file: read_keys(file) for file in files}
     needed: list[str] = []
@@ -219,12 +224,12 @@ def show(ctx: click.Context, file: Path, secret: bool) -> None:
 
     Also shows the three options with which any ZeroMQ library connects.
     """
-    from kvstore.key_files import ClientKeys, read_keys
+    from kvstore.system.key_files import ClientKeys, read_keys
 
     found = read_keys(file)
     shown = _client(found) if isinstance(found, ClientKeys) else _cluster(found)
     if secret:
-        from kvstore.key_files import key_text
+        from kvstore.system.key_files import key_text
 
         shown["secret"] = key_text(found.pair.secret)
     invocation: Invocation = ctx.obj
@@ -264,7 +269,7 @@ def _cluster(found: ClusterKeys) -> dict[str, Any]:
 
 
 def _common(found: ClientKeys | ClusterKeys, cluster_keys: tuple[bytes, ...]) -> dict[str, Any]:
-    from kvstore.key_files import key_text
+    from kvstore.system.key_files import key_text
 
     return {
         "public": key_text(found.pair.public),

@@ -14,12 +14,12 @@ import click
 from kvstore.cli.admin.kubernetes_api import Kubernetes, KubernetesUnavailable
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 
 def client_keys_in(content: bytes) -> ClientKeys | None:
     """Returns None if the key file is empty or damaged."""
-    from kvstore.key_files import KeyFileUnusable, read_client_keys
+    from kvstore.system.key_files import KeyFileUnusable, read_client_keys
 
     with _as_file(content) as file, suppress(KeyFileUnusable):
         return read_client_keys(file)
@@ -31,7 +31,7 @@ def renew_endpoints(kubernetes: Kubernetes, secret: str, name: str, endpoints: t
 
     A file stays as it is if it has an endpoint that the chart never writes.
     """
-    from kvstore.key_files import KeyFileUnusable, read_keys, write_endpoints
+    from kvstore.system.key_files import KeyFileUnusable, read_keys, write_endpoints
 
     of_chart = re.compile(rf"tcp://({re.escape(name)}-[012]\.)?{re.escape(name)}\.[^.]+\.svc:7001")
     renewed = {}

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvstore.base.default_endpoints import LOCAL_CLUSTER
 from kvstore.cli import escapes, output
 from kvstore.cli.admin.alarms import trouble_lines
 from kvstore.cli.admin.rival_clusters import better_endpoints
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
-from kvstore.default_endpoints import LOCAL_CLUSTER
 from kvstore.errors import AssentError, Unreachable
 from kvstore.health.findings import stranger_remedy
 

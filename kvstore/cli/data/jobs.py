@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kvstore.base.durations import format_duration
 from kvstore.cli import ListsByDefault, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
 from kvstore.cli.times import format_time
-from kvstore.durations import format_duration
 from kvstore.errors import PermissionDenied
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ import click
 
 from kvstore.cli import Group, output
 from kvstore.cli.params import POSITIVE, Seconds
-from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, LeaseNotFound
 from kvstore.protocol.limits import NO_USER
+from kvstore.system.lease_clock import lease_now
 
 if TYPE_CHECKING:
     from kvstore.client import Client

@@ -9,11 +9,11 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from kvstore.base.codes import ADMINISTERS, READS
 from kvstore.cli import output
 from kvstore.errors import AssentError
 from kvstore.protocol.key_paths import PATHLESS, normal_path
 from kvstore.protocol.users import ROOT
-from kvstore.protocol_codes import ADMINISTERS, READS
 
 if TYPE_CHECKING:
     from kvstore.cli.options import Invocation

@@ -13,7 +13,7 @@ from kvstore.cli import ListsByDefault, exit_codes, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
 from kvstore.errors import PermissionDenied
-from kvstore.this_system import bytes_of
+from kvstore.system.this_system import bytes_of
 
 MAX_QUEUES = 10_000  # of one list
 _TABLE_ROWS = 1000  # a table needs all of its rows at once, so further rows begin another table

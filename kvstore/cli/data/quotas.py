@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kvstore.base.codes import MAX_USAGE_CHILDREN
 from kvstore.cli import Group, output
 from kvstore.cli.data import pathless
 from kvstore.cli.data.kv import key_bytes, path_bytes
@@ -16,7 +17,6 @@ from kvstore.cli.options import Invocation
 from kvstore.cli.output import size_text
 from kvstore.cli.params import POSITIVE, Size
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
-from kvstore.protocol_codes import MAX_USAGE_CHILDREN
 
 if TYPE_CHECKING:
     from kvstore.client import Quota

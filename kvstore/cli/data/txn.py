@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from kvstore.base.codes import MAX_BODY_BYTES
 from kvstore.cli import output
 from kvstore.cli.data.kv import item_json, key_bytes
 from kvstore.cli.exit_codes import BadKey
 from kvstore.cli.moments import MESSAGE
 from kvstore.cli.options import Invocation, read_at_most
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
-from kvstore.protocol_codes import MAX_BODY_BYTES
-from kvstore.this_system import bytes_of, text_of
+from kvstore.system.this_system import bytes_of, text_of
 
 if TYPE_CHECKING:
     from kvstore.client import Compare, KeyValue, Operation, TxnResult

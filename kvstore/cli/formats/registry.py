@@ -9,8 +9,8 @@ from __future__ import annotations
 from pathlib import Path
 from types import ModuleType
 
+from kvstore.base.lookalikes import why_no_settings
 from kvstore.cli.formats.tree import Tree
-from kvstore.plain_text import why_no_settings
 
 FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
 TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from kvstore.base.durations import format_duration
 from kvstore.cli import Group, escapes, exit_codes, output
 from kvstore.cli.asking import YES, agrees, has_terminal
 from kvstore.cli.data.kv import key_bytes, path_bytes
@@ -19,9 +20,8 @@ from kvstore.cli.output import size_text
 from kvstore.cli.params import Period, Size
 from kvstore.cli.times import format_time
 from kvstore.client.history_results import time_of
-from kvstore.durations import format_duration
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
-from kvstore.this_system import text_of
+from kvstore.system.this_system import text_of
 
 if TYPE_CHECKING:
     from kvstore.client import Client, KeptPath

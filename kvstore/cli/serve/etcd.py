@@ -144,7 +144,7 @@ def etcd(
 def _needs_login(invocation: Invocation) -> bool | None:
     """Returns whether clients must log in, or None without keys. With root's key they must, or the cluster
     would be open to everybody. With another user's key, everybody is served with that user's rights."""
-    from kvstore.key_files import ROOT
+    from kvstore.system.key_files import ROOT
 
     return None if invocation.keys is None else invocation.keys.name == ROOT
 

@@ -19,9 +19,9 @@ from kvstore.cli.params import parse_address
 from kvstore.process.proxies import EXPECTED, parse_proxy
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys
     from kvstore.process.tls import Certificate
     from kvstore.protocol.endpoints import Endpoint
+    from kvstore.system.key_files import ClientKeys
 
 log = logging.getLogger("assent.http")
 
@@ -134,8 +134,8 @@ def _run(
     beside: str | None,
 ) -> None:
     from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
-    from kvstore.key_files import ROOT
     from kvstore.process.loop import ending_if_stuck
+    from kvstore.system.key_files import ROOT
 
     certificate = load_certificate(tls_cert, tls_key, server="http")
     keys, is_beside, needs_https = invocation.keys, beside is not None, bool(certificate or proxy)
@@ -181,7 +181,7 @@ def own_names(listen: Endpoint, hosts: str, endpoints: Iterable[str]) -> list[st
 def why_closed(keys: ClientKeys | None, *, is_open: bool, is_beside: bool) -> str:
     """Returns why the page shows no keys, or "" if it shows them. Every visitor sees what this client may
     read."""
-    from kvstore.key_files import ROOT
+    from kvstore.system.key_files import ROOT
 
     if is_open:
         return "This server can be reached from other machines, so it shows no keys"
@@ -210,8 +210,8 @@ async def _serve(
     is for the App."""
     from kvstore.client import ClusterMismatch
     from kvstore.http.app import App
-    from kvstore.http.request_protection import Protection
     from kvstore.http.server import serve
+    from kvstore.http.ui.request_protection import Protection
     from kvstore.process.memory import collect_and_freeze
 
     stopping = asyncio.Event()

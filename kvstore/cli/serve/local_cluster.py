@@ -18,10 +18,10 @@ from pathlib import Path
 
 import click
 
-from kvstore.durable_files import durable_file
 from kvstore.http.optional_packages import remedy_if_missing
 from kvstore.protocol.admin import split_address
 from kvstore.protocol.endpoints import parse_endpoint
+from kvstore.system.durable_files import durable_file
 from raft.disk.data_directory import read_founding
 from raft.storage import StorageError
 
@@ -97,7 +97,7 @@ class LocalCluster:
 
     def make_keys(self) -> None:
         """Writes the key files that do not exist yet."""
-        from kvstore.key_files import (
+        from kvstore.system.key_files import (
             ClusterKeys,
             new_pair,
             read_cluster_keys,

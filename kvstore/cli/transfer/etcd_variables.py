@@ -11,7 +11,7 @@ from typing import Final
 import click
 
 from kvstore.move.etcd_access import Access
-from kvstore.this_system import is_terminal
+from kvstore.system.this_system import is_terminal
 
 _TRUTHS: Final = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 _UNIT_SECONDS: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from kvstore.cli.formats import registry
 from kvstore.cli.formats.dumps import DUMPS, items_of_dump
 from kvstore.cli.formats.own import own_dump
+from kvstore.cli.formats.text import decode
 from kvstore.cli.formats.tree import Item, flatten
 from kvstore.errors import TreeError
-from kvstore.plain_text import decode
-from kvstore.this_system import text_of
+from kvstore.system.this_system import text_of
 
 
 def notes_on_export(data: bytes, format_name: str, prefix: str, stored: list[Item]) -> Iterator[str]:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.engine.links import Links
     from kvstore.client.engine.watches import Watches
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 
 class AsyncLowLevel:

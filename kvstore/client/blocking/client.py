@@ -41,8 +41,8 @@ from kvstore.client.results import (
     WatchBatch,
 )
 from kvstore.client.steps import Steps
-from kvstore.client_lease_clock import lease_now
 from kvstore.protocol.watch import ClusterEvent
+from kvstore.system.lease_clock import lease_now
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.locks import Election, Lock

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import zmq
 
+from kvstore.base.default_endpoints import KEYS_VARIABLE
 from kvstore.client.arguments import wrong
 from kvstore.client.engine.probe import NO_KEYS, WITH_KEYS
-from kvstore.default_endpoints import KEYS_VARIABLE
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 # What a program may give as the keys of a client: the name of a key file, or the keys read from one.
 Keys: TypeAlias = "str | os.PathLike[str] | ClientKeys"
@@ -57,7 +57,7 @@ def read_keys(keys: Keys | None) -> ClientKeys | None:
     given = os.environ.get(KEYS_VARIABLE, "") if keys is None else keys
     if given == "":
         return None
-    from kvstore.key_files import ClientKeys, read_client_keys
+    from kvstore.system.key_files import ClientKeys, read_client_keys
 
     if isinstance(given, ClientKeys):
         return given
@@ -109,7 +109,7 @@ class KeyRing:
 
     def _read_again(self) -> bool:
         """Returns True if the key file has other keys now."""
-        from kvstore.key_files import KeyFileUnusable, read_client_keys
+        from kvstore.system.key_files import KeyFileUnusable, read_client_keys
 
         if self._keys is None or not self._keys.path:
             return False

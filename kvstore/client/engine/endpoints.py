@@ -14,7 +14,13 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.client.logger import client_log
-from kvstore.key_files import ClientKeys, KeyFileUnusable, is_writable, read_client_keys, write_endpoints
+from kvstore.system.key_files import (
+    ClientKeys,
+    KeyFileUnusable,
+    is_writable,
+    read_client_keys,
+    write_endpoints,
+)
 
 MAX_ENDPOINTS: Final = 16
 READ_AGAIN_SECONDS: Final = 1.0

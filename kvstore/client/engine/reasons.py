@@ -6,9 +6,9 @@ May know: calls and links, and changes neither.
 from __future__ import annotations
 
 from kvstore import errors, protocol
+from kvstore.base.codes import LIMIT_TEXT
 from kvstore.client.engine.links import Link, Links, LinkState
 from kvstore.client.ops.call import CHANGES, Call
-from kvstore.protocol_codes import LIMIT_TEXT
 
 
 def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.AssentError:

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
+from kvstore.base.codes import USERS_TOPIC
 from kvstore.client.engine.watch import Stream, Subscriber
 from kvstore.client.results import WatchBatch, make_batch, make_full_batch, split_batch
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import NO_EPOCH, ClusterEvent, StreamHeader
-from kvstore.protocol_codes import USERS_TOPIC
 
 
 class Messages:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
+from kvstore.base.codes import QUOTA_TEXT
 from kvstore.client.ops.call import read_call
 from kvstore.client.ops.quotas import Quota, decode_binding_quotas
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
@@ -17,7 +18,6 @@ from kvstore.client.steps import Steps
 from kvstore.errors import BadRequest, QuotaExceeded
 from kvstore.protocol import limits
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
-from kvstore.protocol_codes import QUOTA_TEXT
 
 _KEYS_IN_GROUP: Final = 60
 _PROBED_KEYS: Final = 60 * _KEYS_IN_GROUP

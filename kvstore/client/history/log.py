@@ -10,6 +10,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from kvstore.base.codes import KEYS_ONLY, MAX_INTEGER, MAX_KEY_BYTES
 from kvstore.client.history.past import Moment, moment_steps
 from kvstore.client.history.spans import Keys, When, milliseconds
 from kvstore.client.history.stamps import read_steps, stamps_steps
@@ -27,7 +28,6 @@ from kvstore.client.ops.paths import AmbiguousPath
 from kvstore.client.steps import Steps
 from kvstore.errors import DoubtfulTime, PermissionDenied
 from kvstore.protocol import history
-from kvstore.protocol_codes import KEYS_ONLY, MAX_INTEGER, MAX_KEY_BYTES
 
 _KEYS_FOR_A_PAGE: Final = 32  # a page of the log takes about as long as this many questions about one key
 

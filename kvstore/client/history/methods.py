@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from math import ceil
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
+from kvstore.base.codes import KEEP_HISTORY, MAX_TTL_SECONDS
 from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.faces import Face, OfFace, both_faces
 from kvstore.client.history import undo
@@ -41,7 +42,6 @@ from kvstore.client.range_results import ChildrenResult
 from kvstore.client.results import Event, KeyValue
 from kvstore.client.steps import Steps
 from kvstore.protocol import history, is_integer
-from kvstore.protocol_codes import KEEP_HISTORY, MAX_TTL_SECONDS
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient

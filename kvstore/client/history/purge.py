@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from kvstore.base.codes import KEYS_ONLY, MAX_KEY_BYTES, PURGE_HISTORY
 from kvstore.client.history.log import page_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history_results import Purged, fields
@@ -15,7 +16,6 @@ from kvstore.client.ops.upgrades import write_steps
 from kvstore.client.steps import Steps
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol import history
-from kvstore.protocol_codes import KEYS_ONLY, MAX_KEY_BYTES, PURGE_HISTORY
 
 
 class Earlier(NamedTuple):

@@ -8,12 +8,12 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Literal, NamedTuple, TypeAlias
 
+from kvstore.base.codes import TREE_ONLY
 from kvstore.client.arguments import wrong
 from kvstore.client.history_results import EPOCH, MILLISECOND
 from kvstore.client.ops import kv, tree
 from kvstore.protocol import is_integer
 from kvstore.protocol.key_paths import SEPARATOR, below, is_at_or_below, normal_path, tree_range
-from kvstore.protocol_codes import TREE_ONLY
 
 Match: TypeAlias = Literal["tree", "key", "prefix"]
 When: TypeAlias = int | datetime

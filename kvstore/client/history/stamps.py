@@ -11,12 +11,12 @@ from itertools import islice
 from typing import Any, Final
 
 from kvstore import errors
+from kvstore.base.codes import MAX_STAMPS
 from kvstore.client.history_results import Stamp, decode_stamp, fields
 from kvstore.client.ops.call import Call, only, read_call
 from kvstore.client.results import WatchBatch
 from kvstore.client.steps import Sleep, Steps
 from kvstore.protocol import MalformedFrame, history
-from kvstore.protocol_codes import MAX_STAMPS
 
 _KEY_BYTES: Final = 512 << 10  # of one request
 _PAUSE_SECONDS: Final = 0.1

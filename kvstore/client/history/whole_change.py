@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from kvstore.base.codes import KEYS_ONLY
 from kvstore.client.history.log import Revision, page_steps, revision_page_steps, revision_rows_steps
 from kvstore.client.history.spans import Keys, common_prefix
 from kvstore.client.history_results import Piece, Stamp
@@ -25,7 +26,6 @@ from kvstore.client.ops.pieces import (
 from kvstore.client.steps import Steps
 from kvstore.errors import Compacted, FutureRevision, PermissionDenied
 from kvstore.protocol import MAX_DELETE_KEYS, history
-from kvstore.protocol_codes import KEYS_ONLY
 
 # The sizes of full pieces, for those that have no mark.
 _FULL_KEYS: Final = (

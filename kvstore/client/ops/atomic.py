@@ -15,6 +15,7 @@ from time import monotonic
 from typing import Any, Final, Generic, TypeVar
 
 from kvstore import protocol
+from kvstore.base.codes import MAX_TXN_OPERATIONS
 from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.errors import Contended
 from kvstore.client.ops import kv
@@ -25,7 +26,6 @@ from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import Compacted, TooManyOperations
-from kvstore.protocol_codes import MAX_TXN_OPERATIONS
 
 FIRST_PAUSE_SECONDS: Final = 0.002
 LONGEST_PAUSE_SECONDS: Final = 0.1

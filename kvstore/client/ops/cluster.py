@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Generic, TypeVar
 
+from kvstore.base.codes import ADMIN, CLIENTS, NONCE_BYTES
 from kvstore.client.arguments import Seconds, check_function, wrong
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import raise_revision_call, status_call
@@ -30,7 +31,6 @@ from kvstore.protocol.clients import (
     encode_verb,
 )
 from kvstore.protocol.endpoints import with_scheme
-from kvstore.protocol_codes import ADMIN, CLIENTS, NONCE_BYTES
 
 if TYPE_CHECKING:
     from pathlib import Path

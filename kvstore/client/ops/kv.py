@@ -11,6 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, Unpack
 
 from kvstore import protocol
+from kvstore.base.codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
+from kvstore.base.default_endpoints import VARIABLE, default_endpoints, note_client
 from kvstore.client import results
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import KeyRefused
@@ -19,13 +21,11 @@ from kvstore.client.ops.call import (
     read_call,
     write_call,
 )
-from kvstore.default_endpoints import VARIABLE, default_endpoints, note_client
 from kvstore.errors import AssentError, EmptyKey, TooLarge
 from kvstore.protocol.endpoints import EXPECTED, parse_endpoint, with_scheme
-from kvstore.protocol_codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
 
 if TYPE_CHECKING:
-    from kvstore.key_files import ClientKeys
+    from kvstore.system.key_files import ClientKeys
 
 Consistency = Literal["linearizable", "local"]
 Reads = Literal["leader", "near"]

@@ -10,13 +10,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from kvstore.base.codes import MAX_MESSAGE_BYTES, WRITE
 from kvstore.client.arguments import wrong
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.ops.upgrades import once_upgraded
 from kvstore.client.steps import Finish, Result, Steps
 from kvstore.errors import TooLarge, UpgradeNeeded
 from kvstore.protocol.history import with_message
-from kvstore.protocol_codes import MAX_MESSAGE_BYTES, WRITE
 
 
 def check_message(message: str) -> None:

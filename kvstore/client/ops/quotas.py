@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from kvstore.base.codes import MAX_KEEPALIVES, SET_QUOTA
 from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.ops.call import only, read_call
 from kvstore.client.ops.kv import AnyLease, Consistency, check_limit, lease_id, read_kind
@@ -17,7 +18,6 @@ from kvstore.client.ops.tree import tree_path
 from kvstore.client.ops.upgrades import write_steps
 from kvstore.client.steps import Steps
 from kvstore.protocol import MalformedFrame, is_integer, limits
-from kvstore.protocol_codes import MAX_KEEPALIVES, SET_QUOTA
 
 Changed = TypeVar("Changed")
 Listed = TypeVar("Listed")

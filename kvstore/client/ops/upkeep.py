@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
+from kvstore.base.codes import MAX_PIN_SECONDS
 from kvstore.client.ops.call import Call, read_call, write_call
 from kvstore.client.ops.upgrades import write_steps
 from kvstore.client.steps import Steps
 from kvstore.protocol import MalformedFrame, archives, history, is_integer
-from kvstore.protocol_codes import MAX_PIN_SECONDS
 
 
 class Discarded(NamedTuple):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack, overload
 
-from kvstore import protocol_codes
+from kvstore.base import codes
 from kvstore.client.arguments import Seconds, wrong
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.kv import Consistency, key_prefix, read_kind, to_bytes
@@ -34,9 +34,9 @@ Changed = TypeVar("Changed")
 Found = TypeVar("Found")
 Listed = TypeVar("Listed")
 
-EVERYTHING: Final = Right(protocol_codes.ADMINISTERS, protocol_codes.NO_KEYS, b"", b"")
-OPERATION: Final = Right(protocol_codes.OPERATES, protocol_codes.NO_KEYS, b"", b"")
-_READS_AND_WRITES: Final = protocol_codes.READS | protocol_codes.WRITES
+EVERYTHING: Final = Right(codes.ADMINISTERS, codes.NO_KEYS, b"", b"")
+OPERATION: Final = Right(codes.OPERATES, codes.NO_KEYS, b"", b"")
+_READS_AND_WRITES: Final = codes.READS | codes.WRITES
 _OVERHEAD_BYTES: Final = 64
 _HASH: Final = re.compile(rb"scrypt(:[0-9]+){3}(:[A-Za-z0-9+/=]+){2,}")  # cost, salt and hash
 
@@ -85,13 +85,11 @@ def rights_of(given: Rights) -> list[Right]:
             raise TypeError(wrong(flag, value, "True or False"))
     found: list[Right] = []
     for allows, paths, prefixes in (
-        (protocol_codes.READS, given.get("read", ()), given.get("read_prefix", ())),
+        (codes.READS, given.get("read", ()), given.get("read_prefix", ())),
         (_READS_AND_WRITES, given.get("write", ()), given.get("write_prefix", ())),
     ):
-        found += [Right(allows, protocol_codes.TREE, _tree_of(path), b"") for path in _several(paths)]
-        found += [
-            Right(allows, protocol_codes.KEY_RANGE, *key_prefix(prefix)) for prefix in _several(prefixes)
-        ]
+        found += [Right(allows, codes.TREE, _tree_of(path), b"") for path in _several(paths)]
+        found += [Right(allows, codes.KEY_RANGE, *key_prefix(prefix)) for prefix in _several(prefixes)]
     found += [OPERATION] if given.get("operate") else []
     found += [EVERYTHING] if given.get("admin") else []
     return list(dict.fromkeys([*found, *given.get("rights", ())]))
@@ -138,32 +136,32 @@ class Users(Generic[Changed, Found, Listed]):
         """
         name = _name(name)
         bare = _bare_paths(rights)
-        grants = [(protocol_codes.GRANT, name, *right) for right in rights_of(rights)]
-        return self._change([(protocol_codes.ADD_USER, name), *grants], timeout_seconds, bare)
+        grants = [(codes.GRANT, name, *right) for right in rights_of(rights)]
+        return self._change([(codes.ADD_USER, name), *grants], timeout_seconds, bare)
 
     def remove(self, name: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Removes a user, and with it all its keys. Its leases and locks run out, unless they are revoked."""
-        return self._change([(protocol_codes.REMOVE_USER, _name(name))], timeout_seconds)
+        return self._change([(codes.REMOVE_USER, _name(name))], timeout_seconds)
 
     def grant(
         self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
     ) -> Changed:
         """Gives a user more rights."""
-        return self._change_rights(protocol_codes.GRANT, name, rights, timeout_seconds)
+        return self._change_rights(codes.GRANT, name, rights, timeout_seconds)
 
     def revoke(
         self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
     ) -> Changed:
         """Takes rights away from a user. They are named as they were granted."""
-        return self._change_rights(protocol_codes.REVOKE, name, rights, timeout_seconds)
+        return self._change_rights(codes.REVOKE, name, rights, timeout_seconds)
 
     def include(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Lets a user do what another one may do, now and later."""
-        return self._change([(protocol_codes.INCLUDE, _name(name), _name(other).encode())], timeout_seconds)
+        return self._change([(codes.INCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
     def exclude(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Undoes include()."""
-        return self._change([(protocol_codes.EXCLUDE, _name(name), _name(other).encode())], timeout_seconds)
+        return self._change([(codes.EXCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
     def add_key(
         self, name: str, label: str, public_key: bytes, *, timeout_seconds: Seconds | None = None
@@ -172,15 +170,15 @@ class Users(Generic[Changed, Found, Listed]):
 
         The leader knows the key when this returns, and the other nodes a moment later.
         """
-        if type(public_key) is not bytes or len(public_key) != protocol_codes.PUBLIC_KEY_BYTES:
-            raise TypeError(wrong("public_key", public_key, f"{protocol_codes.PUBLIC_KEY_BYTES} bytes"))
-        change = (protocol_codes.ADD_KEY, _name(name), _name(label, "label").encode(), public_key)
+        if type(public_key) is not bytes or len(public_key) != codes.PUBLIC_KEY_BYTES:
+            raise TypeError(wrong("public_key", public_key, f"{codes.PUBLIC_KEY_BYTES} bytes"))
+        change = (codes.ADD_KEY, _name(name), _name(label, "label").encode(), public_key)
         return self._change([change], timeout_seconds)
 
     def remove_key(self, name: str, label: str, *, timeout_seconds: Seconds | None = None) -> Changed:
         """Removes the user's key with this label. Whoever is connected with it is disconnected."""
         return self._change(
-            [(protocol_codes.REMOVE_KEY, _name(name), _name(label, "label").encode())], timeout_seconds
+            [(codes.REMOVE_KEY, _name(name), _name(label, "label").encode())], timeout_seconds
         )
 
     def set_password(
@@ -196,7 +194,7 @@ class Users(Generic[Changed, Found, Listed]):
                 "password_hash: this is no hash, and was not stored. "
                 "Pass what kvstore.etcd.passwords.hashed(password) returns"
             )
-        return self._change([(protocol_codes.SET_PASSWORD, _name(name), encoded)], timeout_seconds)
+        return self._change([(codes.SET_PASSWORD, _name(name), encoded)], timeout_seconds)
 
     def limit(
         self,
@@ -237,12 +235,12 @@ class Users(Generic[Changed, Found, Listed]):
 
     def require_login(self, *, required: bool = True, timeout_seconds: Seconds | None = None) -> Changed:
         """Sets whether clients of etcd must log in."""
-        return self._change([(protocol_codes.SET_LOGIN, "", int(required))], timeout_seconds)
+        return self._change([(codes.SET_LOGIN, "", int(required))], timeout_seconds)
 
     def _change_rights(
         self, action: int, name: str, given: Rights, timeout_seconds: Seconds | None
     ) -> Changed:
-        bare = _bare_paths(given) if action == protocol_codes.GRANT else []
+        bare = _bare_paths(given) if action == codes.GRANT else []
         name, rights = _name(name), rights_of(given)
         if not rights:
             raise TypeError(f"no right is named: expected {', '.join(Rights.__annotations__)}")
@@ -261,10 +259,8 @@ class Users(Generic[Changed, Found, Listed]):
 def _name(name: str, argument: str = "name") -> str:
     if not isinstance(name, str):
         raise TypeError(wrong(argument, name, "a str"))
-    if not 0 < len(name.encode(errors="replace")) <= protocol_codes.MAX_USER_NAME_BYTES:
-        raise BadRequest(
-            f"{argument}: expected 1 to {protocol_codes.MAX_USER_NAME_BYTES} bytes, got {name!r}"
-        )
+    if not 0 < len(name.encode(errors="replace")) <= codes.MAX_USER_NAME_BYTES:
+        raise BadRequest(f"{argument}: expected 1 to {codes.MAX_USER_NAME_BYTES} bytes, got {name!r}")
     return name
 
 
@@ -294,7 +290,7 @@ def _change_steps(changes: Iterable[tuple[Any, ...]], bare_paths: Sequence[bytes
             done.append((yield _change_call(*change)))
         except UserNotFound:
             action, name, *arguments = change
-            others = [arguments[0].decode()] if action == protocol_codes.INCLUDE else []
+            others = [arguments[0].decode()] if action == codes.INCLUDE else []
             raise _not_found(name, *others) from None
     return UserChange(done[-1].revision, done[0].number, any(each.changed for each in done))
 
@@ -303,7 +299,7 @@ def _limit_steps(name: str, values: dict[int, int]) -> Steps[UserChange]:
     yield from _show_steps(name)  # a mistyped name must not switch the new rules on
     done: list[UserChange] = []
     for limit in values.items():
-        done.append((yield from once_upgraded(partial(_change_call, protocol_codes.SET_LIMIT, name, *limit))))
+        done.append((yield from once_upgraded(partial(_change_call, codes.SET_LIMIT, name, *limit))))
     return done[-1]._replace(changed=any(each.changed for each in done))
 
 
@@ -334,7 +330,7 @@ def _change_call(action: int, name: str, *arguments: int | bytes) -> Call:
         return user_body(session_id, sequence, below, action, name, *arguments)
 
     call = Call(
-        protocol_codes.WRITE,
+        codes.WRITE,
         _decode_change,
         _OVERHEAD_BYTES + len(user_body(0, 0, 0, action, name, *arguments)),
     )
@@ -344,7 +340,7 @@ def _change_call(action: int, name: str, *arguments: int | bytes) -> Call:
 
 def rehash_call(user: User, password_hash: bytes) -> Call:
     """Replaces the hash that `user` shows. Changes nothing if the user has another one by now."""
-    return _change_call(protocol_codes.REHASH_PASSWORD, user.name, user.password, password_hash)
+    return _change_call(codes.REHASH_PASSWORD, user.name, user.password, password_hash)
 
 
 def users_call(name: str, consistency: Consistency = "linearizable") -> Call:

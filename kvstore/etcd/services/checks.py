@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from kvstore import client
+from kvstore.base.codes import DELETE, MAX_TXN_OPERATIONS, PUT, TXN
 from kvstore.etcd.proto.messages import (
     Compare,
     DeleteRangeRequest,
@@ -20,7 +21,6 @@ from kvstore.etcd.proto.messages import (
     TxnRequest,
 )
 from kvstore.protocol.transaction_encoding import Transaction, has_duplicate_key
-from kvstore.protocol_codes import DELETE, MAX_TXN_OPERATIONS, PUT, TXN
 
 
 def check_key(request: RangeRequest | DeleteRangeRequest | PutRequest | Compare) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from kvstore.base.codes import MAX_TXN_OPERATIONS
 from kvstore.client import LeaseNotFound, Operation
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.txn import Tree, transaction_call
@@ -20,7 +21,6 @@ from kvstore.client.results import LeaseInfo, LeaseRevoked
 from kvstore.etcd.errors import DENIED, NO_LEADER, Refusal
 from kvstore.etcd.method import LEADER_SECONDS, Caller
 from kvstore.etcd.proxy import Proxy
-from kvstore.protocol_codes import MAX_TXN_OPERATIONS
 
 log = logging.getLogger("assent.audit")
 

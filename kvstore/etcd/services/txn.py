@@ -13,7 +13,7 @@ from itertools import repeat
 from typing import Final
 
 from kvstore import client
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.client.ops import kv
 from kvstore.client.ops import txn as transactions
 from kvstore.client.ops.call import Call

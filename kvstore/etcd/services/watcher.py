@@ -14,6 +14,7 @@ from time import monotonic
 from typing import Any, Final
 
 from kvstore import client
+from kvstore.base.codes import MAX_KEY_BYTES
 from kvstore.client import WatchBatch
 from kvstore.client.engine.watch import size_bytes_of
 from kvstore.client.ops import kv
@@ -26,7 +27,6 @@ from kvstore.etcd.pauses import Pause
 from kvstore.etcd.proto.encoders import events_response
 from kvstore.etcd.proto.messages import FilterType, WatchCreateRequest, WatchResponse
 from kvstore.etcd.proxy import Proxy
-from kvstore.protocol_codes import MAX_KEY_BYTES
 
 ALL_FROM_KEY: Final = b"\0"  # as the end of a range: no upper bound
 PROGRESS_SECONDS: Final = 5.0  # between two progress notifications of an idle watch

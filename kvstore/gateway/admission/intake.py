@@ -13,6 +13,7 @@ from collections.abc import Callable
 from itertools import groupby
 from typing import Final
 
+from kvstore.base.codes import READ, WRITE
 from kvstore.gateway.admission.fair_queue import FairQueue
 from kvstore.gateway.admission.lease_renewals import LeaseRenewals, is_renewal, units_of
 from kvstore.gateway.alarms.space_alarm import MAX_DECODE_SECONDS, SpaceAlarm, split_frame
@@ -21,7 +22,6 @@ from kvstore.gateway.overview import Overview
 from kvstore.gateway.pending_requests import NOTICE_SECONDS, Batch, PendingFrame, PendingFrames
 from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
 from kvstore.gateway.throttle import Throttle
-from kvstore.protocol_codes import READ, WRITE
 from raft.actor_messages import Reason
 
 LONGEST_HOLD_SECONDS: Final = 30.0  # the longest that a write waits for its user's rate limit

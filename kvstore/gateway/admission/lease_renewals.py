@@ -11,8 +11,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from kvstore.base.codes import LEASE_KEEPALIVE, TAG_BYTES, USER_TAG
 from kvstore.gateway.pending_requests import Batch
-from kvstore.protocol_codes import LEASE_KEEPALIVE, TAG_BYTES, USER_TAG
 
 GATHER_SECONDS: Final = 0.1
 

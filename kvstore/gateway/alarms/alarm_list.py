@@ -2,7 +2,8 @@
 
 Pure: the time comes in as an argument. Most of what goes wrong fixes itself within seconds: another leader is
 elected, or a process is started again. So a *cause* is an alarm only after it has lasted for the time in
-its row of `kvstore/remedies.py`. The alarm ends by itself soon after its cause. Nobody can disarm it.
+its row of `kvstore/protocol/remedies.py`. The alarm ends by itself soon after its cause. Nobody can disarm
+it.
 
 Each node judges by what it knows itself. A node that hears nobody cannot tell whose fault that is, so it
 reports only that it has no leader.
@@ -15,9 +16,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
+from kvstore.base.codes import BEHIND_TEXT, NO_TLS_TEXT
 from kvstore.protocol.history import wrong_clocks
-from kvstore.protocol_codes import BEHIND_TEXT, NO_TLS_TEXT
-from kvstore.remedies import REMEDIES, AlarmCause
+from kvstore.protocol.remedies import REMEDIES, AlarmCause
 from raft import Configuration
 
 log = logging.getLogger("assent.alarms")

@@ -10,7 +10,7 @@ from kvstore.gateway.alarms.memory_alarm import MemoryJudge, MemoryNotice
 from kvstore.gateway.alarms.space_alarm import SpaceAlarm, SpaceNotice
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.gateway.overview import Overview
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 from raft.actor_messages import SpaceChanged, StateSize
 
 JUDGED_BYTES = 8 << 20

@@ -28,8 +28,8 @@ from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.command_decoding import decode_write, error_result, unwrapped
 from kvstore.protocol.operations import WRITES
+from kvstore.protocol.remedies import AlarmCause
 from kvstore.protocol.users import user_tag_and_body
-from kvstore.remedies import AlarmCause
 from raft import Configuration
 from raft.actor_messages import LAST_ROOM_BYTES, StateSize
 

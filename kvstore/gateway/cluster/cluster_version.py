@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Set
 from dataclasses import dataclass
 
+from kvstore.base.codes import CLUSTER_VERSION, FIRST_CLUSTER_VERSION
 from kvstore.protocol import NONCE_BYTES
-from kvstore.protocol_codes import CLUSTER_VERSION, FIRST_CLUSTER_VERSION
 from raft.snapshot_actor_messages import OpenSnapshot
 
 log = logging.getLogger("assent.gateway")

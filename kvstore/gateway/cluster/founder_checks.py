@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.protocol.member_notes import is_auto, note_of
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 from kvstore.seeds.hello import in_order
 from raft import Configuration
 from raft.core.majority import could_found_twin

@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from kvstore import protocol
+from kvstore.base.codes import UPGRADE_NEEDED
 from kvstore.gateway.pending_requests import Look, PendingFrame
 from kvstore.gateway.refusals import CAUSES, Cause
 from kvstore.gateway.replies import Replies
 from kvstore.protocol.recipes import RECIPES_VERSION
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol_codes import UPGRADE_NEEDED
 from raft.actor_messages import Reason
 
 _TOO_OLD: Final = error_result(

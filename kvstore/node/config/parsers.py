@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from kvstore.durations import parse_duration
-from kvstore.key_files import NAME_NEEDED, KeyFileUnusable, may_be_key, read_cluster_keys
+from kvstore.base.durations import parse_duration
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
+from kvstore.system.key_files import NAME_NEEDED, KeyFileUnusable, may_be_key, read_cluster_keys
 
 MAX_CLUSTER_NODES = 9
 _TRUE = frozenset({"1", "true", "yes", "on"})

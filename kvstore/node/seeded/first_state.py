@@ -21,10 +21,10 @@ from kvstore.archive.storage import Storage, archive_at
 from kvstore.archive.unpack import unpacked
 from kvstore.backup.encryption import EncryptionKey
 from kvstore.backup.loading import load_backup
+from kvstore.base.codes import ETCD
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.restore_source import READ_ERRORS, check_has_base, is_empty, located
 from kvstore.protocol.member_notes import Note, with_note
-from kvstore.protocol_codes import ETCD
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.disk.file_system import Files

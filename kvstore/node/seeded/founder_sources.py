@@ -10,8 +10,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Final
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.node.source_watch import Source
-from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.seeds.neighbours import FRESH_SECONDS, MAX_NEIGHBOURS
 from kvstore.seeds.sources import SourceEnd
 

@@ -19,7 +19,7 @@ from kvstore.node.seeded.directory import SeededDirectory, copies_aside
 from kvstore.node.seeded.successor_mark import way_back
 from kvstore.node.seeded.waiting import WARN_AGAIN_SECONDS, Surroundings
 from kvstore.protocol.admin import ALREADY_INITIALISED, Initialise, encode_change_refused
-from kvstore.remedies import AlarmCause
+from kvstore.protocol.remedies import AlarmCause
 from kvstore.seeds.hello import Hello, State
 from kvstore.seeds.neighbours import Neighbours
 

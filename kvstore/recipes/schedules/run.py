@@ -20,7 +20,6 @@ from kvstore.client.locks.queue import KeptLease, Place
 from kvstore.client.logger import client_log
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps
-from kvstore.client_lease_clock import lease_now
 from kvstore.errors import AssentError, LeaseNotFound, RequestRefused, Unreachable
 from kvstore.recipes.lease_holding_base import Held, new_lock
 from kvstore.recipes.recipe_base import Do, pause_after
@@ -28,6 +27,7 @@ from kvstore.recipes.schedules.ending import ENDING_SECONDS, end_runs
 from kvstore.recipes.schedules.keys import STATE, Seen, look
 from kvstore.recipes.schedules.state import Entry, JobState
 from kvstore.recipes.time_limit import TimeLimit
+from kvstore.system.lease_clock import lease_now
 
 if TYPE_CHECKING:
     from kvstore.client.aio.client import AsyncClient

@@ -11,10 +11,10 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
+from kvstore.base.codes import MAX_ARCHIVES, OK, TOO_LARGE
 from kvstore.protocol.archives import BASE, ExpectedArchive
 from kvstore.protocol.snapshot_requests import digest_of
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol_codes import MAX_ARCHIVES, OK, TOO_LARGE
 
 TOO_MANY: Final = error_result(
     TOO_LARGE, f"the cluster expects {MAX_ARCHIVES} archives already: forget those that have ended"

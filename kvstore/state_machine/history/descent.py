@@ -11,7 +11,7 @@ from typing import Final
 
 import msgpack
 
-from kvstore.protocol_codes import ETCD, OK
+from kvstore.base.codes import ETCD, OK
 
 MAX_REPLACED: Final = 32
 

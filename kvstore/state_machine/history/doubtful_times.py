@@ -8,8 +8,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.protocol.history import LOST_TEXT
-from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.state_machine.history.history import History
 
 _LAST_SECOND: Final = 253_402_300_799  # of the year 9999

@@ -17,12 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from kvstore.protocol.fields import MOD_REVISION, VERSION
-from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, DEFAULT_KEPT_BYTES, Author
-from kvstore.protocol.limits import NO_USER
-from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import split_user_tag
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     LEASE_EXPIRE,
     LEASE_REVOKE,
     MAX_KEPT_PATHS,
@@ -32,6 +27,11 @@ from kvstore.protocol_codes import (
     OK,
     TOO_LARGE,
 )
+from kvstore.protocol.fields import MOD_REVISION, VERSION
+from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, DEFAULT_KEPT_BYTES, Author
+from kvstore.protocol.limits import NO_USER
+from kvstore.protocol.unpacking import error_result
+from kvstore.protocol.users import split_user_tag
 from kvstore.state_machine.history.archives import Archives
 from kvstore.state_machine.history.descent import Descent
 from kvstore.store.doubts import Doubts

@@ -15,11 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgpack
 
-from kvstore.protocol import KeyValue
-from kvstore.protocol.fields import CREATE_REVISION, FIRST_OPERAND, KEY, MOD_REVISION, VALUE, VERSION
-from kvstore.protocol.key_paths import below, is_at_or_below, normal_path
-from kvstore.protocol.revision_errors import compacted, future_revision
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     BAD_REQUEST,
     DOUBT_TEXT,
     KEYS_ONLY,
@@ -28,6 +24,10 @@ from kvstore.protocol_codes import (
     READS,
     TREE_ONLY,
 )
+from kvstore.protocol import KeyValue
+from kvstore.protocol.fields import CREATE_REVISION, FIRST_OPERAND, KEY, MOD_REVISION, VALUE, VERSION
+from kvstore.protocol.key_paths import below, is_at_or_below, normal_path
+from kvstore.protocol.revision_errors import compacted, future_revision
 from kvstore.state_machine.history.doubtful_times import Doubt, doubt_about, loss_of
 from kvstore.state_machine.history.history import History
 from kvstore.store.change_history import range_filter

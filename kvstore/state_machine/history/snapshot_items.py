@@ -23,10 +23,10 @@ from typing import Any, Final
 
 import msgpack
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, MOD_REVISION, VALUE
 from kvstore.protocol.history import Author
-from kvstore.protocol_codes import MAX_INTEGER
 from kvstore.state_machine.history.additions import load_additions, typed
 from kvstore.state_machine.history.history import History
 from kvstore.store.kept import AFTER, KeptChange, KeptPath, row_key, row_revision, row_sum

@@ -7,11 +7,11 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from kvstore.base.codes import IGNORE_VALUE
 from kvstore.protocol import KeyValue, recipes
 from kvstore.protocol.fields import CREATE_REVISION, KEY, VALUE, VERSION
 from kvstore.protocol.recipes import CLAIM, SMALL_JOB_BYTES, TIME_DIGITS, QueueNames, time_digits
 from kvstore.protocol.unpacking import Refused
-from kvstore.protocol_codes import IGNORE_VALUE
 from kvstore.state_machine.recipes.jobs import FreeJobs, claims_of, delayed_jobs
 from kvstore.state_machine.recipes.values import foreign_value, number_of
 from kvstore.state_machine.recipes.writer import Writer, delete, put

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from kvstore.base.codes import IGNORE_LEASE
 from kvstore.protocol.fields import LEASE, VALUE
 from kvstore.protocol.recipes import MAX_SPAN_MS
-from kvstore.protocol_codes import IGNORE_LEASE
 from kvstore.state_machine.recipes.turn_times import TurnTimes, with_turn_of_now
 from kvstore.state_machine.recipes.values import foreign_value
 from kvstore.state_machine.recipes.writer import Writer

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from kvstore.base.codes import DELETE, MAX_KEY_BYTES, PUT
 from kvstore.protocol.arguments import KEY_TOO_LARGE
 from kvstore.protocol.unpacking import Refused
-from kvstore.protocol_codes import DELETE, MAX_KEY_BYTES, PUT
 
 if TYPE_CHECKING:
     from kvstore.state_machine.committer import Committer

@@ -20,7 +20,7 @@ from pathlib import Path
 from random import Random, randrange
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
-from kvstore.remedies import REMEDIES
+from kvstore.protocol.remedies import REMEDIES
 from tests.campaigns.chaos.world import NODES, JudgedWorld
 from tests.forming.real import ASSENT
 from tests.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS

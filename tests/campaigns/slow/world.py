@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.deployed.programs import go_load
-from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
+from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from tests.campaigns.slow import judge, quota
 from tests.campaigns.slow.draw import STALL_SECONDS, Trial
 from tests.campaigns.slow.judge import CROWD, SETTLED

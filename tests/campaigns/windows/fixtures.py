@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client
-from kvstore.key_files import write_client_keys
+from kvstore.system.key_files import write_client_keys
 from tests.campaigns.windows.rig import Rig, on_windows
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.harness.process_cluster import ProcessCluster

@@ -191,7 +191,7 @@ def test_a_child_outside_the_job_ends_with_the_lock(user, families):
     """The Microsoft Store's Python starts its children so. Here the job gets no process at all."""
     user.start_cluster()
     code = (
-        "from kvstore.windows import commands; import runpy; "
+        "from kvstore.system.windows import commands; import runpy; "
         "commands._kernel.AssignProcessToJobObject = lambda *_: 1; "
         "runpy.run_module('assentd', run_name='__main__')"
     )

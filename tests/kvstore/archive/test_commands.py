@@ -14,6 +14,7 @@ from kvstore.archive.encrypted_storage import with_key
 from kvstore.archive.errors import NoSuchMoment, WrongArchive
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import Directory
+from kvstore.base.codes import ADD_USER, REMOVE_USER
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin.archive import store_in
 from kvstore.cli.admin.backup_files import key_in
@@ -21,7 +22,6 @@ from kvstore.errors import NoLeader
 from kvstore.protocol.history import time_body
 from kvstore.protocol.leases import tick_body
 from kvstore.protocol.users import user_body
-from kvstore.protocol_codes import ADD_USER, REMOVE_USER
 from tests.kvstore.archive.successors import Cluster, founded
 from tests.kvstore.archive.world import HOUR, World, records
 

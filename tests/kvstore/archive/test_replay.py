@@ -10,8 +10,7 @@ from kvstore.archive.errors import DamagedArchive, NoSuchMoment, WrongArchive
 from kvstore.archive.log_file import block_of, decode_log_file, encode_log_file
 from kvstore.archive.replay import Rebuilt, Replay
 from kvstore.archive.restore import moment_of, snapshot_of, store_at
-from kvstore.protocol.users import user_body, user_tag_of
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADD,
     ADD_KEY,
     ADD_USER,
@@ -21,6 +20,7 @@ from kvstore.protocol_codes import (
     SET_LOGIN,
     SET_PASSWORD,
 )
+from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.core.entries import EntryBatch

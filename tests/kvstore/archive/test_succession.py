@@ -18,13 +18,13 @@ from kvstore.archive.lineage import Lineage
 from kvstore.archive.owner import read_record
 from kvstore.archive.storage import Directory
 from kvstore.backup.encryption import EncryptionKey, WrongKey
-from kvstore.key_files import write_encryption_key
+from kvstore.base.codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
 from kvstore.node.source_watch import Known, fault_of
 from kvstore.protocol.archives import BASE
 from kvstore.protocol.users import user_body
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
+from kvstore.system.key_files import write_encryption_key
 from raft import Configuration
 from tests.harness.bodies import confirm_users_body
 from tests.kvstore.archive.successors import Cluster, founded

@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.backup import encryption
 from kvstore.backup.encryption import EncryptionKey, Encryptor, Undecryptable, WrongKey, decrypted
-from kvstore.key_files import KeyFileUnusable, read_encryption_key, read_keys, write_encryption_key
+from kvstore.system.key_files import KeyFileUnusable, read_encryption_key, read_keys, write_encryption_key
 
 KEY, OTHER = EncryptionKey(bytes(32)), EncryptionKey(b"\1" * 32)
 

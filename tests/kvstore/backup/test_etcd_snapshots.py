@@ -12,10 +12,10 @@ from kvstore.backup.backup_file import BackupRefused
 from kvstore.backup.etcd_file import DamagedEtcdFile
 from kvstore.backup.etcd_state import DoesNotFit
 from kvstore.backup.loading import load_backup
+from kvstore.base.codes import KEY_RANGE, MAX_INTEGER, MAX_KEY_BYTES, MAX_PUT_BYTES, READS, WRITES
 from kvstore.cli import cli, exit_codes
 from kvstore.protocol.leases import raise_restored_body
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import KEY_RANGE, MAX_INTEGER, MAX_KEY_BYTES, MAX_PUT_BYTES, READS, WRITES
 from tests.golden.make_etcd import CONTENDERS
 from tests.kvstore.backup.etcd_files import GOLDEN, VERSIONS, Tree, golden, message, place, put, snapshot
 from tests.kvstore.state_machine.machine_log import Log

@@ -16,7 +16,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from kvstore import default_endpoints, errors
+from kvstore import errors
+from kvstore.base import default_endpoints
 from kvstore.cli import COMMANDS, cli, exit_codes
 from kvstore.client import Alarm, KeyValue
 from tests.kvstore.cli.fake_clients import FakeCluster, event

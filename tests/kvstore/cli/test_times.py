@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvstore.base.durations import format_duration, parse_duration
 from kvstore.cli.times import format_time, parse_time
-from kvstore.durations import format_duration, parse_duration
 
 NOW = datetime(2026, 11, 2, 15, 30, tzinfo=UTC)
 SEEDED = settings(max_examples=150, deadline=None, derandomize=True)

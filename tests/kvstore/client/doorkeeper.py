@@ -7,7 +7,7 @@ from typing import Any, Self
 
 import zmq
 
-from kvstore.key_files import ClientKeys, new_pair
+from kvstore.system.key_files import ClientKeys, new_pair
 
 OK, NOT_YET, REFUSED = b"200", b"300", b"400"
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgpack
 
-from kvstore import protocol_codes
+from kvstore.base import codes
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import Sleep
 from kvstore.errors import Unreachable
@@ -17,7 +17,7 @@ STATUS = {
     **dict.fromkeys(("cluster_id", "node", "role", "client_endpoint", "watch_endpoint"), "x"),
 }
 MEMBERS = [
-    protocol_codes.OK,
+    codes.OK,
     "c1",
     "n1",
     False,
@@ -54,20 +54,20 @@ class Cluster:
             return end.value
 
     def result_of(self, call: Call) -> list[Any]:
-        if call.kind == protocol_codes.STATUS:
+        if call.kind == codes.STATUS:
             endpoint = call.endpoint or "tcp://n1:2"
             if endpoint not in self.users_of:
                 raise Unreachable((endpoint,))
             self.asked_nodes.append(endpoint)
             known = {} if self.users_of[endpoint] is None else {"users": self.users_of[endpoint]}
-            return [protocol_codes.OK, {**STATUS, **known}]
-        if call.kind == protocol_codes.ADMIN:
+            return [codes.OK, {**STATUS, **known}]
+        if call.kind == codes.ADMIN:
             self.requests.append(msgpack.unpackb(call.body))
             self.unknown -= 1
             *others, last = MEMBERS[4]
             return [*MEMBERS[:4], [*others, last if self.unknown < 0 else [*last[:3], ""]]]
-        if call.kind == protocol_codes.READ:
-            return [protocol_codes.OK, 9, 4, 0, self.listed]
+        if call.kind == codes.READ:
+            return [codes.OK, 9, 4, 0, self.listed]
         assert call.encode is not None
         self.commands.append(msgpack.unpackb(call.encode(7, 1, 1, b"", b"", flags=0))[4:])
-        return [protocol_codes.OK, 9, 20 + len(self.commands), len(self.commands) == 1]
+        return [codes.OK, 9, 20 + len(self.commands), len(self.commands) == 1]

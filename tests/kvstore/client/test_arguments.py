@@ -9,10 +9,10 @@ import pytest
 
 from kvstore import client as library
 from kvstore import errors
+from kvstore.base.default_endpoints import LOCAL_CLUSTER, VARIABLE
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, Compare, Operation
 from kvstore.client import errors as client_errors
-from kvstore.default_endpoints import LOCAL_CLUSTER, VARIABLE
 from tests.harness.systems import IS_POSIX
 
 ENDPOINT = "tcp://127.0.0.1:1"

@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 import zmq
 
+from kvstore.base.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable
 from kvstore.client.engine import sockets, standing
 from kvstore.client.engine.probe import WITH_KEYS, Greeting
-from kvstore.default_endpoints import KEYS_VARIABLE, VARIABLE
-from kvstore.key_files import new_pair, write_client_keys
 from kvstore.loadgen.generator import LoadSettings, run_load
 from kvstore.loadgen.status import node_status
+from kvstore.system.key_files import new_pair, write_client_keys
 from tests.actors.proxy import Proxy
 from tests.harness.systems import IS_POSIX
 from tests.harness.waiting import wait_for

@@ -14,9 +14,9 @@ import pytest
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.watch import _call
 from kvstore.client.engine.keepalive import Held
-from kvstore.client_lease_clock import lease_now
 from kvstore.recipes.background_steps import CallBack
 from kvstore.recipes.schedules.function import Call
+from kvstore.system.lease_clock import lease_now
 from tests.harness.systems import OWN_SIGNAL
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster

@@ -7,6 +7,7 @@ from time import monotonic
 
 import pytest
 
+from kvstore.base.codes import KEY_RANGE, READS
 from kvstore.client import PermissionDenied, Right
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.etcd import identity
@@ -50,7 +51,6 @@ from kvstore.etcd.proto.messages import (
 from kvstore.etcd.services.auth import ALWAYS_ENABLED, HASH_GIVEN, USER_NOT_FOUND
 from kvstore.etcd.services.table import METHODS
 from kvstore.etcd.tokens import sign
-from kvstore.protocol_codes import KEY_RANGE, READS
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.logins import add_users, another, fresh, log_in  # noqa: F401
 

@@ -10,13 +10,13 @@ from itertools import pairwise
 
 import pytest
 
+from kvstore.base.codes import MAX_USER_NAME_BYTES
 from kvstore.etcd import seals
 from kvstore.etcd.errors import TOO_MANY_REQUESTS, Refusal
 from kvstore.etcd.tokens import Token, has_seal, is_genuine, sealed, sign
-from kvstore.key_files import ClusterKeys, new_pair, read_client_keys, write_client_keys
 from kvstore.process import passwords
 from kvstore.process.passwords import PasswordThreads, hashed, is_right
-from kvstore.protocol_codes import MAX_USER_NAME_BYTES
+from kvstore.system.key_files import ClusterKeys, new_pair, read_client_keys, write_client_keys
 
 WAIT_SECONDS = 10.0
 

@@ -6,7 +6,8 @@ from typing import Any
 
 import msgpack
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.cluster.peers import Announce
 from kvstore.gateway.connections import CLIENT_PORT
@@ -22,7 +23,7 @@ WEB = 12  # the number of a user's key
 KNOWN = KnownKeys(9, [(WEB, "web/host-a", bytes(32))], [(11, "web")], [11])
 MEMBERS = MembershipChanged(1, Configuration({"a", "b"}).encode(), True, False)
 LEADS, FOLLOWS = RoleChanged("leader", 3, "a"), RoleChanged("follower", 4, "b")
-OK = msgpack.packb((protocol_codes.OK, 7))
+OK = msgpack.packb((codes.OK, 7))
 
 
 class NotingGuard:

@@ -3,10 +3,10 @@
 import msgpack
 import pytest
 
+from kvstore.base.codes import CLUSTER_VERSION
 from kvstore.gateway.cluster.cluster_version import VersionApplied
 from kvstore.gateway.snapshot_requests import SnapshotRequests
 from kvstore.protocol.history import version_body
-from kvstore.protocol_codes import CLUSTER_VERSION
 from raft.snapshot_actor_messages import EntriesData
 
 RAISE = version_body(CLUSTER_VERSION, 1_800_000_000_000)

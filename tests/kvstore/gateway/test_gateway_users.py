@@ -7,7 +7,8 @@ import logging
 import msgpack
 import pytest
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.gateway.admission.lease_renewals import GATHER_SECONDS
 from kvstore.gateway.allowed_public_keys import ANSWER_SECONDS, PAUSE_SECONDS, KeyInDoubt, KnownKeys
 from kvstore.gateway.audit import PERIOD_SECONDS
@@ -31,12 +32,12 @@ from raft.snapshot_actor_messages import CloseSnapshot, OpenSnapshot
 from tests.kvstore.gateway.lone_gateway import FOLLOWS, KNOWN, LEADS, OK, WEB, Node
 
 PUT = put_body(1, 1, 1, b"k", b"v")
-DENIED = msgpack.packb((protocol_codes.PERMISSION_DENIED, 'web may not read "/b": it may read /app'))
+DENIED = msgpack.packb((codes.PERMISSION_DENIED, 'web may not read "/b": it may read /app'))
 
 
 def users_answer(revision: int) -> bytes:
     """That of a read of users, whose last change is at this revision."""
-    answer: bytes = msgpack.packb((protocol_codes.OK, 7, revision, 0, ()))
+    answer: bytes = msgpack.packb((codes.OK, 7, revision, 0, ()))
     return answer
 
 
@@ -82,7 +83,7 @@ def test_only_an_operator_is_granted_a_lease_for_no_user() -> None:
 def test_without_a_user_no_marked_write_comes_into_the_log() -> None:
     for node in (Node(known=None), Node(known=None, has_guard=False)):
         node.ask(0, protocol.WRITE, PUT, user_tag_of(99) + PUT)
-        assert node.answers() == [protocol_codes.OVERLOADED]
+        assert node.answers() == [codes.OVERLOADED]
 
 
 def test_a_node_without_keys_takes_connections_as_they_are() -> None:
@@ -149,21 +150,21 @@ def test_a_request_whose_leader_is_gone_before_it_began_goes_to_the_next_one() -
     node.ask(WEB, protocol.ADMIN, encode_admin(AddMember("c", "tcp://127.0.0.1:1", False)))
     [ticket] = node.sent(Read).tickets
     node.around.tell(FOLLOWS, Applied([(ticket, 0, 1, OK)]))
-    assert node.answers() == [protocol_codes.NOT_LEADER]
+    assert node.answers() == [codes.NOT_LEADER]
     node.around.tell(LEADS)
     node.ask(WEB, protocol.ADMIN, encode_admin(MoveLeader("b")))
     [ticket] = node.sent(Read).tickets
     node.around.tell(Refused([ticket], "no_leader", None))
     node.around.tell(Applied([(ticket, 0, 1, OK)]), actor="applier")
-    assert node.answers() == [protocol_codes.NO_LEADER]
+    assert node.answers() == [codes.NO_LEADER]
 
 
 def test_only_root_forms_a_cluster() -> None:
     node = Node()
     node.ask(WEB, protocol.ADMIN, encode_admin(Initialise(bytes(16))))
-    assert [result[0] for result in node.answers()] == [protocol_codes.PERMISSION_DENIED]
+    assert [result[0] for result in node.answers()] == [codes.PERMISSION_DENIED]
     node.ask(0, protocol.ADMIN, encode_admin(Initialise(bytes(16))))
-    assert [result[0] for result in node.answers()] == [protocol_codes.CHANGE_REFUSED]  # it has one
+    assert [result[0] for result in node.answers()] == [codes.CHANGE_REFUSED]  # it has one
 
 
 def test_a_snapshot_is_for_users_who_may_read_everything() -> None:
@@ -261,7 +262,7 @@ def test_many_refusals_are_counted_and_few_written(caplog: pytest.LogCaptureFixt
 
 
 def test_a_value_that_looks_like_a_refusal_is_none(caplog: pytest.LogCaptureFixture) -> None:
-    found = msgpack.packb((protocol_codes.OK, 7, 1, False, [(b"k", DENIED * 50, 1, 1, 1, 0)]))
+    found = msgpack.packb((codes.OK, 7, 1, False, [(b"k", DENIED * 50, 1, 1, 1, 0)]))
     node = Node()
     for results in ([found], [found, found], [found, DENIED, found, DENIED]):
         node.ask(WEB, protocol.READ, *[b"read"] * len(results))

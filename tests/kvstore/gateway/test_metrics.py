@@ -10,7 +10,6 @@ import pytest
 from actors import histogram
 from kvstore import protocol
 from kvstore.gateway.metrics import total
-from kvstore.key_files import ClusterKeys, pair_of
 from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol import archives
 from kvstore.protocol.admin import MoveLeader, RemoveMember
@@ -18,6 +17,7 @@ from kvstore.protocol.leases import grant_body
 from kvstore.protocol.metric_names import BOUNDS_SECONDS, SERIES
 from kvstore.protocol.snapshot_requests import Follow, Open, encode_snapshot_request
 from kvstore.protocol.watch import stream_topic
+from kvstore.system.key_files import ClusterKeys, pair_of
 from raft.storage import Space
 from tests.harness.bodies import note_body
 from tests.harness.memory_cluster import DATE, MemoryCluster

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import WAIT
 from kvstore.protocol import OK
 from kvstore.protocol.history import with_message
 from kvstore.protocol.leases import grant_body
-from kvstore.protocol.turns import HELD, place_body
-from kvstore.protocol_codes import WAIT
+from kvstore.protocol.locks import HELD, place_body
 from tests.harness.memory_cluster import DATE, MemoryCluster
 from tests.kvstore.state_machine.recipes.recipe_log import QUEUE, add, body_of, enqueue, rate, take
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kvstore.client import Client
-from kvstore.http import read_routes
+from kvstore.http.ui import read_routes
 from kvstore.process import passwords
 from kvstore.testing.ports import free_ports
 from tests.harness.encrypted_cluster import KeyedCluster
@@ -47,8 +47,8 @@ def world(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator
         Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=WAIT_SECONDS) as root,
     ):
         patch.setitem(read_routes.FROM_LEADER, "timeout_seconds", WAIT_SECONDS)
-        patch.setattr("kvstore.http.usage_as_json.NODE_SECONDS", WAIT_SECONDS)
-        patch.setattr("kvstore.http.shared_readings.WAIT_SECONDS", WAIT_SECONDS)
+        patch.setattr("kvstore.http.ui.usage_as_json.NODE_SECONDS", WAIT_SECONDS)
+        patch.setattr("kvstore.http.ui.shared_readings.WAIT_SECONDS", WAIT_SECONDS)
         found = World(cluster, root, port)
         found.add_user("ann", write="/app")
         found.add_user("boss", admin=True)

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 
 from kvstore.client import AsyncClient
 from kvstore.http.app import App
-from kvstore.http.request_protection import Protection
 from kvstore.http.server import serve
-from kvstore.key_files import ClientKeys
+from kvstore.http.ui.request_protection import Protection
 from kvstore.process.tls import Certificate
+from kvstore.system.key_files import ClientKeys
 
 CERTIFICATES = Path(__file__).parents[1] / "etcd" / "certificates"
 PASSWORD = "correct horse"

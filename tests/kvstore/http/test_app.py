@@ -10,7 +10,7 @@ import pytest
 
 from kvstore.client import Alarm
 from kvstore.http.app import App
-from kvstore.http.request_protection import Protection
+from kvstore.http.ui.request_protection import Protection
 from tests.kvstore.http.fake_nodes import ENDPOINTS, START, FakeNodes, status_of
 
 

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import CLIENTS, TREE_ONLY
 from kvstore.protocol import Results, history
 from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.history import BY_EXPIRY, Author
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.leases import grant_body
-from kvstore.protocol_codes import CLIENTS, TREE_ONLY
 from tests.harness.bodies import keep_body
 from tests.harness.memory_cluster import DATE, MemoryCluster
 

@@ -8,24 +8,25 @@ from __future__ import annotations
 import pytest
 
 from actors.memory_transport import MemoryFrame
-from kvstore import protocol, protocol_codes
-from kvstore.key_files import ClusterKeys, key_text, pair_of
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import Refusal, admin, clients, snapshot_requests
 from kvstore.protocol.leases import grant_body, keepalive_body, revoke_body, time_to_live_body
-from kvstore.protocol.turns import turn_body
+from kvstore.protocol.locks import turn_body
 from kvstore.protocol.users import user_body, user_tag_of
+from kvstore.system.key_files import ClusterKeys, key_text, pair_of
 from tests.harness.memory_cluster import STEP_SECONDS, Caller, MemoryCluster
 from tests.kvstore.node.admin_requests import ADMIN_REQUESTS
 from tests.kvstore.node.snapshot_cluster import INTERVAL, converge, core_of, machine_of
 
 KEYS = ClusterKeys(pair_of(b"the secret of nodes of one test."))
 WEB, OTHER, OPERATOR = (name * 32 for name in (b"w", b"o", b"p"))
-EVERYTHING = protocol_codes.KEY_RANGE, b"\0", b"\0"
-WRITES = protocol_codes.READS | protocol_codes.WRITES
+EVERYTHING = codes.KEY_RANGE, b"\0", b"\0"
+WRITES = codes.READS | codes.WRITES
 RIGHTS = {
-    WEB: ("web", WRITES, protocol_codes.TREE, b"/app", b""),
+    WEB: ("web", WRITES, codes.TREE, b"/app", b""),
     OTHER: ("other", WRITES, *EVERYTHING),
-    OPERATOR: ("operator", protocol_codes.OPERATES, protocol_codes.NO_KEYS, b"", b""),
+    OPERATOR: ("operator", codes.OPERATES, codes.NO_KEYS, b"", b""),
 }
 
 
@@ -33,9 +34,9 @@ def make(seed: int) -> MemoryCluster:
     """With three users, and guards that know them."""
     cluster = MemoryCluster(seed, keys=KEYS, snapshot_interval_entries=INTERVAL, trailing_entries=5)
     for key, (name, *right) in RIGHTS.items():
-        change(cluster, protocol_codes.ADD_USER, name)
-        change(cluster, protocol_codes.GRANT, name, *right)
-        change(cluster, protocol_codes.ADD_KEY, name, b"a", key)
+        change(cluster, codes.ADD_USER, name)
+        change(cluster, codes.GRANT, name, *right)
+        change(cluster, codes.ADD_KEY, name, b"a", key)
     cluster.run(1.0)
     return cluster
 
@@ -44,7 +45,7 @@ def change(cluster: MemoryCluster, action: int, name: str, *arguments: int | byt
     """As root."""
     body = user_body(0, 0, 0, action, name, *arguments)
     [result] = cluster.client(cluster.leader()).call(protocol.WRITE, [body])
-    assert result[0] == protocol_codes.OK, result
+    assert result[0] == codes.OK, result
     return result
 
 
@@ -68,8 +69,7 @@ def test_every_request_about_members_needs_the_right_to_operate(cluster: MemoryC
     for request in requests:
         body = admin.encode_admin(request)
         found = {
-            name: codes_of(leader_of(cluster, key), protocol.ADMIN, body)
-            == [protocol_codes.PERMISSION_DENIED]
+            name: codes_of(leader_of(cluster, key), protocol.ADMIN, body) == [codes.PERMISSION_DENIED]
             for key, (name, *_) in RIGHTS.items()
         }
         may_operate = not isinstance(request, admin.Initialise)
@@ -96,7 +96,7 @@ def test_every_request_for_the_content_of_a_snapshot_needs_to_read_everything(cl
         )
         for key, may in ((WEB, False), (OPERATOR, is_upkeep), (OTHER, True)):
             is_denied = codes_of(leader_of(cluster, key), protocol.SNAPSHOT, body) == [
-                protocol_codes.PERMISSION_DENIED
+                codes.PERMISSION_DENIED
             ]
             assert is_denied is not may, (request, key)
 
@@ -106,8 +106,8 @@ def test_the_status_has_the_keys_of_the_archives_that_were_told_last(cluster: Me
     told = {f"/{number}": f"{number << 28:016x}" for number in range(1, 20)} | {"/plain": ""}
     for name, key_id in told.items():
         body = snapshot_requests.encode_snapshot_request(snapshot_requests.TellKey.of(name, key_id))
-        assert codes_of(client, protocol.SNAPSHOT, body) == [protocol_codes.OK]
-    last = list(told)[-protocol_codes.MAX_ARCHIVES :]
+        assert codes_of(client, protocol.SNAPSHOT, body) == [codes.OK]
+    last = list(told)[-codes.MAX_ARCHIVES :]
     [[_, status]] = client.call(protocol.STATUS, [])
     assert status["archive_keys"] == {snapshot_requests.digest_of(name).hex(): told[name] for name in last}
 
@@ -115,7 +115,7 @@ def test_the_status_has_the_keys_of_the_archives_that_were_told_last(cluster: Me
 def test_any_known_key_may_ask_for_the_status_and_no_other(
     cluster: MemoryCluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert codes_of(leader_of(cluster, OPERATOR), protocol.STATUS) == [protocol_codes.OK]
+    assert codes_of(leader_of(cluster, OPERATOR), protocol.STATUS) == [codes.OK]
     stranger = leader_of(cluster, b"?" * 32)
     stranger.ask(protocol.STATUS, [])
     stranger.ask(protocol.WRITE, [protocol.put_body(0, 0, 0, b"/app", b"v")])
@@ -129,7 +129,7 @@ def test_any_known_key_may_ask_for_the_status_and_no_other(
 
 def test_the_observer_may_ask_nodes_about_themselves_and_nothing_else(cluster: MemoryCluster) -> None:
     observer = leader_of(cluster, KEYS.observer_client().pair.public)
-    assert codes_of(observer, protocol.STATUS) == codes_of(observer, protocol.METRICS) == [protocol_codes.OK]
+    assert codes_of(observer, protocol.STATUS) == codes_of(observer, protocol.METRICS) == [codes.OK]
     nonce = b"of the observer."
     requests = {
         protocol.WRITE: [protocol.put_body(0, 0, 0, b"/app", b"v"), protocol.open_session_body(nonce)],
@@ -137,12 +137,12 @@ def test_the_observer_may_ask_nodes_about_themselves_and_nothing_else(cluster: M
         protocol.STALE_READ: [protocol.range_body(b"/app")],
         protocol.ADMIN: [admin.encode_admin(admin.ListMembers())],
         protocol.SNAPSHOT: [snapshot_requests.encode_snapshot_request(snapshot_requests.Open(nonce))],
-        protocol_codes.CLIENTS: [clients.encode_verb(clients.LIST)],
-        protocol_codes.WAIT: [turn_body(b"/app", 0, 1, 1, 1000)],
+        codes.CLIENTS: [clients.encode_verb(clients.LIST)],
+        codes.WAIT: [turn_body(b"/app", 0, 1, 1, 1000)],
     }
-    assert {*requests, protocol.STATUS, protocol.METRICS} == {*protocol_codes.REQUEST_KINDS}
+    assert {*requests, protocol.STATUS, protocol.METRICS} == {*codes.REQUEST_KINDS}
     for kind, bodies in requests.items():
-        assert codes_of(observer, kind, *bodies) == [protocol_codes.PERMISSION_DENIED] * len(bodies), kind
+        assert codes_of(observer, kind, *bodies) == [codes.PERMISSION_DENIED] * len(bodies), kind
 
 
 def test_nobody_uses_the_session_or_the_lease_of_another_user(cluster: MemoryCluster) -> None:
@@ -152,18 +152,16 @@ def test_nobody_uses_the_session_or_the_lease_of_another_user(cluster: MemoryClu
     )
     assert isinstance(session, int) and isinstance(lease, int)
     in_session = protocol.put_body(session, 1, 1, b"/app/a", b"v"), protocol.close_session_body(session, 2, 1)
-    assert codes_of(other, protocol.WRITE, *in_session) == [protocol_codes.SESSION_EXPIRED] * 2
+    assert codes_of(other, protocol.WRITE, *in_session) == [codes.SESSION_EXPIRED] * 2
     with_lease = (
         revoke_body(0, 0, 0, lease),
         keepalive_body([lease]),
         protocol.put_body(0, 0, 0, b"/app/a", b"v", lease=lease),
     )
     for body in with_lease:  # a renewal has its own way through the gateway if it is alone
-        assert codes_of(other, protocol.WRITE, body) == [protocol_codes.PERMISSION_DENIED]
-    assert codes_of(other, protocol.READ, time_to_live_body(lease)) == [protocol_codes.PERMISSION_DENIED]
-    assert (
-        codes_of(web, protocol.WRITE, *in_session, *with_lease[1:], with_lease[0]) == [protocol_codes.OK] * 5
-    )
+        assert codes_of(other, protocol.WRITE, body) == [codes.PERMISSION_DENIED]
+    assert codes_of(other, protocol.READ, time_to_live_body(lease)) == [codes.PERMISSION_DENIED]
+    assert codes_of(web, protocol.WRITE, *in_session, *with_lease[1:], with_lease[0]) == [codes.OK] * 5
 
 
 def test_a_user_who_marks_its_requests_acts_for_nobody(cluster: MemoryCluster) -> None:
@@ -171,16 +169,14 @@ def test_a_user_who_marks_its_requests_acts_for_nobody(cluster: MemoryCluster) -
     put, get = protocol.put_body(0, 0, 0, b"/b", b"v"), protocol.range_body(b"/b")
     for number in (0, numbers[WEB], numbers[OTHER]):
         assert codes_of(leader_of(cluster, WEB), protocol.WRITE, user_tag_of(number) + put) == [
-            protocol_codes.BAD_REQUEST
+            codes.BAD_REQUEST
         ]
         assert codes_of(leader_of(cluster, WEB), protocol.READ, user_tag_of(number) + get) == [
-            protocol_codes.BAD_REQUEST
+            codes.BAD_REQUEST
         ]
     root = cluster.client(cluster.leader())
-    assert codes_of(root, protocol.WRITE, user_tag_of(numbers[WEB]) + put) == [
-        protocol_codes.PERMISSION_DENIED
-    ]
-    assert codes_of(root, protocol.READ, user_tag_of(numbers[OTHER]) + get) == [protocol_codes.OK]
+    assert codes_of(root, protocol.WRITE, user_tag_of(numbers[WEB]) + put) == [codes.PERMISSION_DENIED]
+    assert codes_of(root, protocol.READ, user_tag_of(numbers[OTHER]) + get) == [codes.OK]
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -191,7 +187,7 @@ def test_nothing_is_written_behind_the_end_of_a_right_on_any_node(seed: int) -> 
     late, again = (name for name in cluster.names if name != leader)
     cluster.crash(late)
     writer, root = cluster.client(leader, WEB), cluster.client(leader)
-    revoke = user_body(0, 0, 0, protocol_codes.REVOKE, *RIGHTS[WEB])  # type: ignore[arg-type]  # name, then the right
+    revoke = user_body(0, 0, 0, codes.REVOKE, *RIGHTS[WEB])  # type: ignore[arg-type]  # name, then the right
     ends_at = cluster.rng.randrange(20, 60)
     for number in range(100):
         if number == ends_at:
@@ -206,13 +202,11 @@ def test_nothing_is_written_behind_the_end_of_a_right_on_any_node(seed: int) -> 
     [answer] = root.replies()
     assert not isinstance(answer, Refusal)
     [[code, end, *_]] = protocol.split_results(answer.blob, 1)
-    written = [result[1] for result in results if result[0] == protocol_codes.OK]
-    assert code == protocol_codes.OK and len(results) == 100 and 20 <= len(written) < 100
+    written = [result[1] for result in results if result[0] == codes.OK]
+    assert code == codes.OK and len(results) == 100 and 20 <= len(written) < 100
     assert max(written) <= end
-    assert {result[0] for result in results} == {protocol_codes.OK, protocol_codes.PERMISSION_DENIED}
-    assert codes_of(writer, protocol.READ, protocol.range_body(b"/app/000")) == [
-        protocol_codes.PERMISSION_DENIED
-    ]
+    assert {result[0] for result in results} == {codes.OK, codes.PERMISSION_DENIED}
+    assert codes_of(writer, protocol.READ, protocol.range_body(b"/app/000")) == [codes.PERMISSION_DENIED]
     cluster.crash(again)
     cluster.start(late)  # its leader's log has no longer what it lacks
     cluster.start(again)
@@ -235,8 +229,8 @@ def test_a_node_that_lags_does_not_refuse_a_key_that_was_just_added() -> None:
             deliver(frame)
 
     cluster.network.route = cut_off
-    change(cluster, protocol_codes.ADD_USER, "new")
-    change(cluster, protocol_codes.ADD_KEY, "new", b"a", b"n" * 32)
+    change(cluster, codes.ADD_USER, "new")
+    change(cluster, codes.ADD_KEY, "new", b"a", b"n" * 32)
     client = cluster.client(late, b"n" * 32)
     client.ask(protocol.STATUS, [], timeout_ms=60_000)
     cluster.run(0.5)
@@ -247,12 +241,12 @@ def test_a_node_that_lags_does_not_refuse_a_key_that_was_just_added() -> None:
 
 
 def test_a_removed_user_is_heard_by_no_node(cluster: MemoryCluster) -> None:
-    change(cluster, protocol_codes.ADD_USER, "short")
-    change(cluster, protocol_codes.ADD_KEY, "short", b"a", b"s" * 32)
+    change(cluster, codes.ADD_USER, "short")
+    change(cluster, codes.ADD_KEY, "short", b"a", b"s" * 32)
     cluster.run(0.5)
     clients = [cluster.client(name, b"s" * 32) for name in cluster.names]
-    assert [codes_of(client, protocol.STATUS) for client in clients] == [[protocol_codes.OK]] * 3
-    change(cluster, protocol_codes.REMOVE_USER, "short")
+    assert [codes_of(client, protocol.STATUS) for client in clients] == [[codes.OK]] * 3
+    change(cluster, codes.REMOVE_USER, "short")
     cluster.run(0.5)
     for client in clients:
         client.ask(protocol.STATUS, [])

@@ -12,13 +12,13 @@ import pytest
 
 from actors.authenticated_connections import KeyedConnection, KeyedConnections, NoRoom
 from actors.connection_permissions import AskLater
+from kvstore.base.codes import KEY_RANGE, READS
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.node import key_file_watch
 from kvstore.node.connection_permissions import OBSERVER_NUMBER, NodeGuard
 from kvstore.node.key_file_watch import KeyFileWatch
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import KEY_RANGE, READS
+from kvstore.system.key_files import ClusterKeys, new_pair, write_cluster_keys
 from tests.harness.waiting import wait_for
 
 WAIT_SECONDS = 10.0

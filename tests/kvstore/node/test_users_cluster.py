@@ -5,12 +5,13 @@ from __future__ import annotations
 import msgpack
 import pytest
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol.users import user_body, user_tag_of
 from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.node.snapshot_cluster import INTERVAL, converge, machine_of, make, write
 
-APP = (protocol_codes.TREE, b"/app", b"")
+APP = (codes.TREE, b"/app", b"")
 
 
 def add_user(cluster: MemoryCluster) -> bytes:
@@ -19,8 +20,8 @@ def add_user(cluster: MemoryCluster) -> bytes:
     [added, granted] = caller.call(
         protocol.WRITE,
         [
-            user_body(0, 0, 0, protocol_codes.ADD_USER, "web"),
-            user_body(0, 0, 0, protocol_codes.GRANT, "web", protocol_codes.WRITES, *APP),
+            user_body(0, 0, 0, codes.ADD_USER, "web"),
+            user_body(0, 0, 0, codes.GRANT, "web", codes.WRITES, *APP),
         ],
     )
     assert added[0] == granted[0] == protocol.OK and isinstance(added[2], int)
@@ -37,7 +38,7 @@ def test_no_write_behind_a_removal_is_applied_on_any_node(seed: int) -> None:
     away = next(name for name in cluster.names if name != leader)
     cluster.crash(away)
     puts = [mark + protocol.put_body(0, 0, 0, b"/app/%d" % number, b"v") for number in range(60)]
-    remove = user_body(0, 0, 0, protocol_codes.REMOVE_USER, "web")
+    remove = user_body(0, 0, 0, codes.REMOVE_USER, "web")
     results = caller.call(protocol.WRITE, [*puts[:30], remove, *puts[30:]])
     assert [result[0] for result in results] == [protocol.OK] * 31 + [protocol.PERMISSION_DENIED] * 30
     write(caller, 3 * INTERVAL)

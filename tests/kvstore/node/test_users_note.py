@@ -5,11 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from kvstore import protocol
+from kvstore.base.codes import ADD_USER, USERS_TOPIC
 from kvstore.etcd.identity import Logins
 from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol.users import user_body
 from kvstore.protocol.watch import decode_users_note, stream_topic
-from kvstore.protocol_codes import ADD_USER, USERS_TOPIC
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Committed

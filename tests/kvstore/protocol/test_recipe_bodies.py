@@ -8,11 +8,11 @@ from random import Random
 import msgpack
 import pytest
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.history import time_body
+from kvstore.protocol.locks import place_body
 from kvstore.protocol.recipes import is_rate, may_need_time, refused_rate_body
-from kvstore.protocol.turns import place_body
 from kvstore.protocol.users import user_tag_of
 from tests.harness.draws import draws
 from tests.harness.odd_recipes import LARGEST, any_encoding, right_recipe, wrong_recipe

@@ -9,13 +9,13 @@ import msgpack
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import WAIT
 from kvstore.protocol import BAD_REQUEST, OK, MalformedFrame, Refusal, leases
-from kvstore.protocol.turns import place_body, turn_body
-from kvstore.protocol_codes import WAIT
+from kvstore.protocol.locks import place_body, turn_body
 from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
 from tests.harness.odd_turns import right_turn, wrong_turn
-from tests.kvstore.state_machine.plain_turns import GONE, HELD
+from tests.kvstore.state_machine.plain_locks import GONE, HELD
 
 FIRST = int(os.environ.get("ASSENT_FUZZ_SEED", "0"))
 SEEDS = draws(range(FIRST, FIRST + 4 + int(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from kvstore.base.codes import PLACE, WAIT
 from kvstore.client.steps import Ask, Change
-from kvstore.protocol_codes import PLACE, WAIT
 
 
 def go_on(rng, alive):

@@ -125,7 +125,7 @@ def test_a_full_disk_leaves_the_former_file_and_a_cache_that_works(writer, file,
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with Cache(writer, "/app", file=file) as following:
-        monkeypatch.setattr("kvstore.durable_files.sync_file", refuse)
+        monkeypatch.setattr("kvstore.system.durable_files.sync_file", refuse)
         writer.put("/app/b", "2")
         assert following.wait_for("b", timeout_seconds=WAIT_SECONDS) == b"2"
     assert loaded(file).items.keys() == {b"a"} and caplog.text.count("cache_file_not_written") == 1

@@ -10,7 +10,7 @@ import pytest
 from kvstore.client import Client, NotHeld
 from kvstore.errors import AssentError, RequestRefused
 from kvstore.recipes import DoubleBarrier, Jobs, Queue, RoundNotBegun, Schedule
-from kvstore.this_system import acquire
+from kvstore.system.this_system import acquire
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
 from tests.lab.waiters import WAITS, held_up, leases_of

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgpack
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.key_paths import below, tree_range
 from kvstore.protocol.users import user_tag_of
 from kvstore.state_machine.query_budget import QueryBudget

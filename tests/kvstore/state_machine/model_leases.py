@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from kvstore import protocol
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     LEASE_EXPIRE,
     LEASE_GRANT,
     LEASE_KEEPALIVE,

@@ -17,9 +17,9 @@ from typing import Any, Final
 import msgpack
 
 from kvstore import protocol
+from kvstore.base.codes import INTERNAL_BYTE
 from kvstore.protocol import IGNORE_LEASE, IGNORE_VALUE, PREV_KV, PUT, RANGE, TXN
 from kvstore.protocol.users import user_tag_of
-from kvstore.protocol_codes import INTERNAL_BYTE
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub

@@ -8,8 +8,8 @@ from typing import Any
 import msgpack
 
 from kvstore import protocol
+from kvstore.base.codes import UNCOUNTED
 from kvstore.protocol import COUNT_ONLY, KEYS_ONLY, PREV_KV
-from kvstore.protocol_codes import UNCOUNTED
 from tests.kvstore.state_machine.model_operations import EVERYTHING, Pair, kind, without_text
 
 

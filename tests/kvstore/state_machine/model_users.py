@@ -5,7 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from tests.kvstore.state_machine.model_operations import KINDS, Pair, kind
 
 USER_NAMES: Final = ("web", "role", "operators")
@@ -24,40 +25,36 @@ def change_user(pair: Pair, chance: Random) -> None:
     name = chance.choice(USER_NAMES).encode()
     draw = chance.random()
     if draw < 0.25:
-        pair.write(chance, protocol_codes.CHANGE_USER, protocol_codes.ADD_USER, name)
+        pair.write(chance, codes.CHANGE_USER, codes.ADD_USER, name)
     elif draw < 0.3:
-        pair.write(chance, protocol_codes.CHANGE_USER, protocol_codes.REMOVE_USER, name)
+        pair.write(chance, codes.CHANGE_USER, codes.REMOVE_USER, name)
     elif draw < 0.75:
         _grant_or_revoke(pair, chance, name)
     elif draw < 0.9:
-        action = chance.choice([protocol_codes.INCLUDE, protocol_codes.INCLUDE, protocol_codes.EXCLUDE])
-        pair.write(chance, protocol_codes.CHANGE_USER, action, name, chance.choice(USER_NAMES).encode())
+        action = chance.choice([codes.INCLUDE, codes.INCLUDE, codes.EXCLUDE])
+        pair.write(chance, codes.CHANGE_USER, action, name, chance.choice(USER_NAMES).encode())
     elif draw < 0.97:
         label, public_key = chance.choice([b"1", b"2"]), chance.choice(b"abc").to_bytes(1, "big") * 32
-        pair.write(chance, protocol_codes.CHANGE_USER, protocol_codes.ADD_KEY, name, label, public_key)
+        pair.write(chance, codes.CHANGE_USER, codes.ADD_KEY, name, label, public_key)
     else:
-        pair.write(
-            chance, protocol_codes.CHANGE_USER, protocol_codes.REMOVE_KEY, name, chance.choice([b"1", b"2"])
-        )
+        pair.write(chance, codes.CHANGE_USER, codes.REMOVE_KEY, name, chance.choice([b"1", b"2"]))
 
 
 def _grant_or_revoke(pair: Pair, chance: Random, name: bytes) -> None:
-    action = chance.choice(
-        [protocol_codes.GRANT, protocol_codes.GRANT, protocol_codes.GRANT, protocol_codes.REVOKE]
-    )
+    action = chance.choice([codes.GRANT, codes.GRANT, codes.GRANT, codes.REVOKE])
     key, range_end = pair.some_range(chance)
     if chance.random() < 0.1:
         right = [
-            chance.choice([protocol_codes.OPERATES, protocol_codes.ADMINISTERS]),
-            protocol_codes.NO_KEYS,
+            chance.choice([codes.OPERATES, codes.ADMINISTERS]),
+            codes.NO_KEYS,
             b"",
             b"",
         ]
     elif chance.random() < 0.5 or protocol.range_is_inverted(key, range_end):
-        right = [chance.randint(1, 3), protocol_codes.TREE, chance.choice([b"", b"/a", b"/b", b"/a/b"]), b""]
+        right = [chance.randint(1, 3), codes.TREE, chance.choice([b"", b"/a", b"/b", b"/a/b"]), b""]
     else:
-        right = [chance.randint(1, 3), protocol_codes.KEY_RANGE, key, range_end]
-    pair.write(chance, protocol_codes.CHANGE_USER, action, name, *right)
+        right = [chance.randint(1, 3), codes.KEY_RANGE, key, range_end]
+    pair.write(chance, codes.CHANGE_USER, action, name, *right)
 
 
 @kind

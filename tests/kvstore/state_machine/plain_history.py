@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from kvstore import protocol_codes as codes
-from kvstore.protocol_codes import OK, READS
+from kvstore.base import codes
+from kvstore.base.codes import OK, READS
 from tests.kvstore.state_machine.plain_model import Draft, PlainModel, Record, Refused, Result
 from tests.kvstore.state_machine.plain_transaction import is_in
 

@@ -12,8 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kvstore import protocol
-from kvstore.protocol import COUNT_ONLY, IGNORE_LEASE, IGNORE_VALUE, KEYS_ONLY, OK, PREV_KV
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     CHANGE_USER,
     LEASE_EXPIRE,
     LEASE_GRANT,
@@ -24,6 +23,7 @@ from kvstore.protocol_codes import (
     LEASE_TIME_TO_LIVE,
     UNCOUNTED,
 )
+from kvstore.protocol import COUNT_ONLY, IGNORE_LEASE, IGNORE_VALUE, KEYS_ONLY, OK, PREV_KV
 from tests.kvstore.state_machine import plain_users
 from tests.kvstore.state_machine.plain_transaction import holds, is_ambiguous, is_in
 from tests.kvstore.state_machine.plain_users import PlainUser, PlainUsers

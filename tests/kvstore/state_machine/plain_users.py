@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from kvstore import protocol_codes
-from kvstore.protocol_codes import OPERATES, READS, WRITES
+from kvstore.base import codes
+from kvstore.base.codes import OPERATES, READS, WRITES
 from tests.kvstore.state_machine.plain_transaction import is_in
 
 ADMINISTER, OPERATE, LEASE, LEASE_END = "administer", "operate", "lease", "end of a lease"
@@ -17,10 +17,10 @@ ADMINISTER, OPERATE, LEASE, LEASE_END = "administer", "operate", "lease", "end o
 Demand = tuple[Any, ...]
 ALL = (b"\x00", b"\x00")
 OF_OPERATORS = {
-    protocol_codes.COMPACT,
-    protocol_codes.LEASE_LIST,
-    protocol_codes.KEEP_HISTORY,
-    protocol_codes.PURGE_HISTORY,
+    codes.COMPACT,
+    codes.LEASE_LIST,
+    codes.KEEP_HISTORY,
+    codes.PURGE_HISTORY,
 }
 
 
@@ -36,42 +36,42 @@ class PlainUser:
 
 def demands(operation: int, *arguments: Any) -> Iterator[Demand]:
     """All of these are needed. Whatever is not here is anybody's."""
-    if operation == protocol_codes.PUT:
+    if operation == codes.PUT:
         key, _, lease, flags = arguments
         yield WRITES, key, b""
-        if flags & protocol_codes.PREV_KV:
+        if flags & codes.PREV_KV:
             yield READS, key, b""
         if lease:
             yield LEASE, lease
-    elif operation == protocol_codes.DELETE:
+    elif operation == codes.DELETE:
         yield WRITES, *arguments[:2]
-        if arguments[2] & protocol_codes.PREV_KV:
+        if arguments[2] & codes.PREV_KV:
             yield READS, *arguments[:2]
-    elif operation == protocol_codes.RANGE:
+    elif operation == codes.RANGE:
         yield READS, *arguments[:2]
-    elif operation == protocol_codes.CHILDREN:
+    elif operation == codes.CHILDREN:
         names = arguments[0].strip(b"/")
         path = b"/" + names if names else b""
         yield READS, path + b"/", path + b"0"
-    elif operation in (protocol_codes.TXN, protocol_codes.READ_TXN):
+    elif operation in (codes.TXN, codes.READ_TXN):
         compares, then, otherwise = arguments
         for compare in compares:
             yield READS, *compare[2:4]
         for each in [*then, *otherwise]:
             yield from demands(*each)
-    elif operation == protocol_codes.LEASE_REVOKE:
+    elif operation == codes.LEASE_REVOKE:
         yield LEASE_END, arguments[0]
-    elif operation in (protocol_codes.LEASE_KEEPALIVE, protocol_codes.LEASE_TIME_TO_LIVE):
-        for lease in arguments if operation == protocol_codes.LEASE_KEEPALIVE else arguments[:1]:
+    elif operation in (codes.LEASE_KEEPALIVE, codes.LEASE_TIME_TO_LIVE):
+        for lease in arguments if operation == codes.LEASE_KEEPALIVE else arguments[:1]:
             yield LEASE, lease
-    elif operation == protocol_codes.STAMPS:
+    elif operation == codes.STAMPS:
         for key in arguments[::2]:
             yield READS, key, b""
-    elif operation == protocol_codes.FROM_KEPT:
+    elif operation == codes.FROM_KEPT:
         yield from demands(*arguments)
     elif operation in OF_OPERATORS:
         yield (OPERATE,)
-    elif operation == protocol_codes.CHANGE_USER:
+    elif operation == codes.CHANGE_USER:
         yield (ADMINISTER,)
 
 
@@ -102,7 +102,7 @@ class PlainUsers:
         return [(allows, place) for name in names for place, allows in self.by_name[name].rights.items()]
 
     def may_all(self, user: PlainUser) -> bool:
-        return any(allows & protocol_codes.ADMINISTERS for allows, _ in self.granted(user))
+        return any(allows & codes.ADMINISTERS for allows, _ in self.granted(user))
 
     def may_operate(self, user: PlainUser) -> bool:
         return self.may_all(user) or any(allows & OPERATES for allows, _ in self.granted(user))
@@ -111,7 +111,7 @@ class PlainUsers:
         """A gap can only begin where the range begins, or where something that is granted ends."""
         spans: list[tuple[bytes, bytes]] = [ALL] if self.may_all(user) else []
         for granted, (scope, *span) in self.granted(user):
-            if granted & allows and scope == protocol_codes.TREE:
+            if granted & allows and scope == codes.TREE:
                 spans += [(span[0], b""), (span[0] + b"/", span[0] + b"0")]
             elif granted & allows:
                 spans.append((span[0], span[1]))
@@ -124,30 +124,30 @@ class PlainUsers:
     def change(self, index: int, action: int, name: str, *arguments: Any) -> tuple[int, int] | int:
         """Returns the number and whether anything changed, or the code of a refusal."""
         user = self.by_name.get(name)
-        if action == protocol_codes.ADD_USER:
+        if action == codes.ADD_USER:
             if user is not None:
-                return protocol_codes.USER_EXISTS
+                return codes.USER_EXISTS
             self.by_name[name], self.were_there = PlainUser(index), True
             return index, 1
         if user is None:
-            return protocol_codes.USER_NOT_FOUND
-        if action == protocol_codes.REMOVE_USER:
+            return codes.USER_NOT_FOUND
+        if action == codes.REMOVE_USER:
             del self.by_name[name]
             for other in self.by_name.values():
                 other.includes.discard(name)
             return user.number, 1
-        if action in (protocol_codes.ADD_KEY, protocol_codes.REMOVE_KEY):
+        if action in (codes.ADD_KEY, codes.REMOVE_KEY):
             return self._change_key(user, index, *arguments)
         before = dict(user.rights), set(user.includes)
-        if action in (protocol_codes.GRANT, protocol_codes.REVOKE):
+        if action in (codes.GRANT, codes.REVOKE):
             bits, *place = arguments
             allows = user.rights.pop(tuple(place), 0)
-            allows = allows | bits if action == protocol_codes.GRANT else allows & ~bits
+            allows = allows | bits if action == codes.GRANT else allows & ~bits
             if allows:
                 user.rights[tuple(place)] = allows  # type: ignore[index]
-        elif action == protocol_codes.INCLUDE:
+        elif action == codes.INCLUDE:
             if arguments[0].decode() not in self.by_name:
-                return protocol_codes.USER_NOT_FOUND
+                return codes.USER_NOT_FOUND
             user.includes.add(arguments[0].decode())
         else:
             user.includes.discard(arguments[0].decode())
@@ -160,8 +160,8 @@ class PlainUsers:
         if public_key is None:
             return (0, 0) if user.keys.pop(label, None) is None or known is None else (known[0], 1)
         if known is not None:
-            return (known[0], 0) if known[1] == public_key else protocol_codes.USER_EXISTS
+            return (known[0], 0) if known[1] == public_key else codes.USER_EXISTS
         if any(public_key == taken for each in self.by_name.values() for _, taken in each.keys.values()):
-            return protocol_codes.USER_EXISTS
+            return codes.USER_EXISTS
         user.keys[label] = index, public_key
         return index, 1

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol.command_decoding import UNGUARDED_BYTES
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
@@ -239,7 +240,7 @@ ALMOST_COMMANDS = st.tuples(
     st.sampled_from([0, 0, 1, 7]),
     st.integers(0, 3),
     st.integers(0, 3),
-    st.integers(0, 12) | st.sampled_from(protocol_codes.RECIPES),
+    st.integers(0, 12) | st.sampled_from(codes.RECIPES),
     st.lists(ITEMS, max_size=6),
 ).map(lambda parts: msgpack.packb([*parts[:4], *parts[4]]))
 ALMOST_READS = st.tuples(
@@ -284,7 +285,7 @@ ALMOST_CHANGES = st.tuples(
     st.integers(0, 11),
     st.sampled_from([b"web", b"role"]),
     st.lists(ITEMS | st.sampled_from([b"web", 1, 2]), max_size=4),
-).map(lambda parts: msgpack.packb([0, 0, 0, protocol_codes.CHANGE_USER, *parts[:2], *parts[2]]))
+).map(lambda parts: msgpack.packb([0, 0, 0, codes.CHANGE_USER, *parts[:2], *parts[2]]))
 MARKS = st.sampled_from([b"", b"", user_tag_of(2), user_tag_of(3), user_tag_of(4), user_tag_of(2)[:5]])
 
 
@@ -304,16 +305,16 @@ def test_random_bodies_never_raise_and_give_every_replica_the_same(bodies: list[
     one, other = Log(), Log()
     for log in (one, other):
         log.open_session()
-        log.apply(*(user_body(0, 0, 0, protocol_codes.ADD_USER, name) for name in ("web", "role")))
+        log.apply(*(user_body(0, 0, 0, codes.ADD_USER, name) for name in ("web", "role")))
         log.apply(
             user_body(
                 0,
                 0,
                 0,
-                protocol_codes.GRANT,
+                codes.GRANT,
                 "web",
-                protocol_codes.ADMINISTERS,
-                protocol_codes.NO_KEYS,
+                codes.ADMINISTERS,
+                codes.NO_KEYS,
                 b"",
                 b"",
             )

@@ -6,12 +6,9 @@ from typing import Any
 
 import pytest
 
-from kvstore import protocol, protocol_codes
-from kvstore.protocol import leases
-from kvstore.protocol.command_decoding import _READ_CHECKS, _WRITE_CHECKS
-from kvstore.protocol.operations import OPERATIONS, Needs
-from kvstore.protocol.users import user_body, user_tag_of, users_body
-from kvstore.protocol_codes import (
+from kvstore import protocol
+from kvstore.base import codes
+from kvstore.base.codes import (
     LEASE_KEYS,
     OK,
     PERMISSION_DENIED,
@@ -19,13 +16,17 @@ from kvstore.protocol_codes import (
     READS,
     WRITES,
 )
+from kvstore.protocol import leases
+from kvstore.protocol.command_decoding import _READ_CHECKS, _WRITE_CHECKS
+from kvstore.protocol.operations import OPERATIONS, Needs
+from kvstore.protocol.users import user_body, user_tag_of, users_body
 from kvstore.state_machine.authorization import Judge
 from raft.state_machine import restore_all
 from tests.harness.old_commands import version_bodies
 from tests.kvstore.state_machine.rights_table import APP, FOREIGN_LEASE, RIGHTS, TABLE, Asker
 from tests.kvstore.state_machine.user_log import UserLog
 
-OWN_READS = {protocol_codes.MAY, protocol_codes.REMEMBERED, protocol_codes.REFUSED_RATE}
+OWN_READS = {codes.MAY, codes.REMEMBERED, codes.REFUSED_RATE}
 
 
 class World:
@@ -33,7 +34,7 @@ class World:
 
     def __init__(self) -> None:
         self.log = UserLog()
-        self.log.apply(*version_bodies(protocol_codes.CLUSTER_VERSION, 1000))
+        self.log.apply(*version_bodies(codes.CLUSTER_VERSION, 1000))
         mark = user_tag_of(self.log.add("stranger"))
         self.log.apply(mark + leases.grant_body(0, 0, 0, 60, FOREIGN_LEASE))
         self.log.put(b"/app/a")
@@ -118,7 +119,7 @@ def test_root_acts_for_a_user_in_its_own_session_and_no_key_can() -> None:
     """Gateways mark bodies with the number of a key, so that of a user comes from root."""
     world = World()
     session = world.log.open_session()
-    world.users["key"] = world.log.change(protocol_codes.ADD_KEY, "owner", b"1", b"k" * 32)[2]
+    world.users["key"] = world.log.change(codes.ADD_KEY, "owner", b"1", b"k" * 32)[2]
     for first, name, code in ((1, "owner", OK), (101, "key", protocol.SESSION_EXPIRED)):
         put = protocol.put_body(session, first, 1, b"/app/a", b"")
         assert world.write(name, put)[0] == code
@@ -132,7 +133,7 @@ def test_a_client_of_etcd_goes_on_with_the_lease_of_before_its_login() -> None:
     """Root granted it. An owner of a key may not use it, and nobody may end it."""
     world = World()
     world.log.apply(leases.grant_body(0, 0, 0, 60, 5))
-    world.users["key"] = world.log.change(protocol_codes.ADD_KEY, "owner", b"1", b"k" * 32)[2]
+    world.users["key"] = world.log.change(codes.ADD_KEY, "owner", b"1", b"k" * 32)[2]
     for name, code in (("owner", OK), ("key", PERMISSION_DENIED)):
         assert world.write(name, protocol.put_body(0, 0, 0, b"/app/a", b"", lease=5))[0] == code
         assert world.write(name, leases.keepalive_body([5]))[0] == code
@@ -164,7 +165,7 @@ def test_many_puts_in_the_session_of_another_user_are_refused_too() -> None:
 def test_a_user_that_is_added_again_has_no_sessions_and_leases_of_before() -> None:
     world = World()
     lease = 1000 + world.users["owner"]
-    assert world.log.change(protocol_codes.REMOVE_USER, "owner")[0] == OK
+    assert world.log.change(codes.REMOVE_USER, "owner")[0] == OK
     world.users["owner"] = world.log.add("owner", (READS | WRITES, *APP))
     assert world.write("owner", leases.revoke_body(0, 0, 0, lease))[0] == PERMISSION_DENIED
     put = protocol.put_body(world.sessions["owner"], 1, 1, b"/app/a", b"")
@@ -179,8 +180,8 @@ def test_a_removal_holds_for_every_write_behind_it() -> None:
     world = World()
     mark, session = user_tag_of(world.users["owner"]), world.sessions["owner"]
     puts = [mark + protocol.put_body(session, number, 1, b"/app/a", b"") for number in range(1, 121)]
-    revoke = user_body(0, 0, 0, protocol_codes.REVOKE, "owner", WRITES, *APP)
-    remove = user_body(0, 0, 0, protocol_codes.REMOVE_USER, "owner")
+    revoke = user_body(0, 0, 0, codes.REVOKE, "owner", WRITES, *APP)
+    remove = user_body(0, 0, 0, codes.REMOVE_USER, "owner")
     results = world.log.apply(*puts[:40], revoke, *puts[40:80], remove, *puts[80:])
     codes_of = [result[0] for result in results]
     assert codes_of == [OK] * 41 + [PERMISSION_DENIED] * 40 + [OK] + [PERMISSION_DENIED] * 40
@@ -194,19 +195,19 @@ def test_a_retry_gets_its_first_result_though_the_right_is_gone() -> None:
     first = protocol.put_body(session, 1, 1, b"/app/a", b"1")
     second = protocol.put_body(session, 2, 1, b"/app/a", b"2")
     assert world.write("owner", first)[0] == OK
-    world.log.change(protocol_codes.REVOKE, "owner", WRITES, *APP)
+    world.log.change(codes.REVOKE, "owner", WRITES, *APP)
     assert world.write("owner", first)[0] == OK
     assert world.write("owner", second)[0] == PERMISSION_DENIED
-    world.log.change(protocol_codes.GRANT, "owner", WRITES, *APP)
+    world.log.change(codes.GRANT, "owner", WRITES, *APP)
     assert world.write("owner", second)[0] == PERMISSION_DENIED, "nor is a refused one applied later"
 
 
 def test_a_key_acts_for_its_user_until_it_is_removed() -> None:
     world = World()
-    world.users["key"] = world.log.change(protocol_codes.ADD_KEY, "owner", b"1", b"k" * 32)[2]
+    world.users["key"] = world.log.change(codes.ADD_KEY, "owner", b"1", b"k" * 32)[2]
     put = protocol.put_body(world.sessions["owner"], 1, 1, b"/app/a", b"")
     assert world.write("key", put)[0] == OK
-    world.log.change(protocol_codes.REMOVE_KEY, "owner", b"1")
+    world.log.change(codes.REMOVE_KEY, "owner", b"1")
     assert world.write("key", put)[0] == PERMISSION_DENIED
     assert world.read("key", protocol.range_body(b"/app/a"))[0] == PERMISSION_DENIED
     assert world.write("owner", put)[0] == OK
@@ -234,7 +235,7 @@ def test_replay_and_a_snapshot_leave_the_same_owners() -> None:
 
 def test_passwords_are_shown_only_to_those_who_may_change_them() -> None:
     world = World()
-    world.log.change(protocol_codes.SET_PASSWORD, "owner", b"salted")
+    world.log.change(codes.SET_PASSWORD, "owner", b"salted")
     assert world.read("owner", users_body("owner"))[4][0][5] == b""
     assert world.read("admin", users_body("owner"))[4][0][5] == b"salted"
 

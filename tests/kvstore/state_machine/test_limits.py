@@ -10,13 +10,13 @@ import msgpack
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
+from kvstore.base.codes import OK, SET_LIMIT, UPGRADE_NEEDED
 from kvstore.errors import QuotaExceeded, TooManyLeases, error_of_result
 from kvstore.protocol import leases, limits, put_body
 from kvstore.protocol.key_paths import is_at_or_below
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.protocol.users import user_tag_of, users_body
-from kvstore.protocol_codes import OK, SET_LIMIT, UPGRADE_NEEDED
 from kvstore.state_machine import lease_commands, quotas
 from kvstore.state_machine.chores import Chores
 from kvstore.state_machine.sessions import Sessions

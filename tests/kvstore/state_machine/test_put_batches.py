@@ -8,7 +8,8 @@ from typing import Any
 import msgpack
 import pytest
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import MAX_INTEGER, MAX_KEY_BYTES, put_body
 from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.command_decoding import UNGUARDED_BYTES, decode_write
@@ -120,7 +121,7 @@ def with_users(log: Log) -> tuple[list[int], list[bytes]]:
         "none": [],
         "other": [(b"k", b"\x00")],
     }.items():
-        log.apply(user_body(0, 0, 0, protocol_codes.ADD_USER, name))
+        log.apply(user_body(0, 0, 0, codes.ADD_USER, name))
         marks.append(user_tag_of(log.machine.applied_index))
         for right in rights:
             log.apply(
@@ -128,10 +129,10 @@ def with_users(log: Log) -> tuple[list[int], list[bytes]]:
                     0,
                     0,
                     0,
-                    protocol_codes.GRANT,
+                    codes.GRANT,
                     name,
-                    protocol_codes.WRITES,
-                    protocol_codes.KEY_RANGE,
+                    codes.WRITES,
+                    codes.KEY_RANGE,
                     *right,
                 )
             )

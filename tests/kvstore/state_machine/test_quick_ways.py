@@ -9,7 +9,7 @@ import msgpack
 import pytest
 from sortedcontainers import SortedList
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol import open_session_body, put_body, transaction_encoding
 from kvstore.protocol.command_decoding import decode_write
 from kvstore.protocol.leases import grant_body

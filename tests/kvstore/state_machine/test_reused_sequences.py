@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.gateway.alarms.space_alarm import _read_instead_of
 from kvstore.protocol.command_checksum import command_checksum
 from kvstore.protocol.leases import grant_body

@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import protocol
+from kvstore.base.codes import ADMINISTERS, KEY_RANGE, NO_KEYS, OPERATES, READS, TREE, WRITES
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 from kvstore.protocol.users import Right
-from kvstore.protocol_codes import ADMINISTERS, KEY_RANGE, NO_KEYS, OPERATES, READS, TREE, WRITES
 from kvstore.state_machine.rights import KeySet, Rights, keys_text, span_of
 from tests.kvstore.state_machine.plain_transaction import is_in
 

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import KeyValue
 from kvstore.state_machine import small_reads, sorted_range_reads
 from kvstore.store import store as store_module
@@ -19,7 +20,7 @@ from tests.kvstore.store.dumb_store import DumbStore
 
 TARGETS = {"key": 1, "version": 2, "create": 3, "mod": 4, "value": 5}
 FIELDS = {1: 0, 2: 4, 3: 2, 4: 3, 5: 1}
-ASCENDING, DESCENDING = protocol_codes.SORT_ASCENDING, protocol_codes.SORT_DESCENDING
+ASCENDING, DESCENDING = codes.SORT_ASCENDING, codes.SORT_DESCENDING
 
 
 def read(
@@ -127,13 +128,13 @@ def test_a_count_is_the_same_whatever_is_chosen(log: Log) -> None:
 
 def test_a_page_that_is_not_counted_counts_itself(log: Log) -> None:
     """Whoever reads page by page as of a past revision would have the rest looked at with each page."""
-    body = protocol.range_body(*ALL, limit=3, revision=9, flags=protocol_codes.UNCOUNTED)
+    body = protocol.range_body(*ALL, limit=3, revision=9, flags=codes.UNCOUNTED)
     found = log.ask(body)
     assert keys(found) == [b"a", b"b", b"c"] and found[:4] == [0, 10, 3, True]
-    body = protocol.range_body(b"b\0", b"\0", limit=3, revision=9, flags=protocol_codes.UNCOUNTED)
+    body = protocol.range_body(b"b\0", b"\0", limit=3, revision=9, flags=codes.UNCOUNTED)
     assert log.ask(body)[:4] == [0, 10, 2, False]
     assert not log.machine._reads.counts._counts
-    both = protocol_codes.UNCOUNTED | protocol.COUNT_ONLY
+    both = codes.UNCOUNTED | protocol.COUNT_ONLY
     assert log.ask(protocol.range_body(*ALL, flags=both))[0] == protocol.BAD_REQUEST
 
 

@@ -12,7 +12,8 @@ from zlib import crc32
 import msgpack
 import pytest
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import IGNORE_VALUE, MAX_TXN_KEPT_BYTES, PREV_KV
 from kvstore.protocol.watch import stream_topic
 from kvstore.state_machine import deferred_freeing, transactions
@@ -123,8 +124,8 @@ def test_long_values_that_are_compared_or_sorted_count_for_many_keys(monkeypatch
     for operand, expected in ((bytes(100), protocol.OK), (bytes(100_000), protocol.TOO_LARGE)):
         assert transact(log, [compare("value", b"k", "=", operand, b"l")], [])[0] == expected
     for target, expected in (
-        (protocol_codes.SORT_MOD, protocol.OK),
-        (protocol_codes.SORT_VALUE, protocol.TOO_LARGE),
+        (codes.SORT_MOD, protocol.OK),
+        (codes.SORT_VALUE, protocol.TOO_LARGE),
     ):
         ordered = (*read(b"k", b"l", limit=1), target, 0, 0, 0, 0, 0)
         assert transact(log, [], [ordered])[0] == expected

@@ -6,10 +6,10 @@ import msgpack
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import SORT_KEY, SORT_MOD
 from kvstore.protocol import COUNT_ONLY, KEYS_ONLY, OK
 from kvstore.protocol.command_decoding import decode_read_transaction
 from kvstore.protocol.transaction_encoding import MALFORMED_LIST, read_transaction_body
-from kvstore.protocol_codes import SORT_KEY, SORT_MOD
 from kvstore.state_machine import reads
 from tests.kvstore.state_machine.machine_log import Log
 from tests.kvstore.state_machine.transaction_log import NEVER, asked, compare, nested, read, transact

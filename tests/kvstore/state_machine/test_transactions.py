@@ -7,7 +7,8 @@ from typing import Any
 import msgpack
 import pytest
 
-from kvstore import protocol, protocol_codes
+from kvstore import protocol
+from kvstore.base import codes
 from kvstore.protocol import COUNT_ONLY, IGNORE_LEASE, IGNORE_VALUE, KEYS_ONLY, OK, PREV_KV
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from tests.harness.counted_calls import calls_of
@@ -238,9 +239,9 @@ def test_a_range_in_a_transaction_sorts_and_chooses_what_the_operations_so_far_h
     log = Log()
     for key, value in ((b"a", b"3"), (b"b", b"1"), (b"c", b"2")):
         log.put(key, value)
-    by_value = (protocol_codes.SORT_VALUE, protocol_codes.SORT_DESCENDING, 0, 0, 0, 0)
+    by_value = (codes.SORT_VALUE, codes.SORT_DESCENDING, 0, 0, 0, 0)
     new_ones = (0, 0, 5, 0, 0, 0)
-    uncounted = protocol_codes.UNCOUNTED
+    uncounted = codes.UNCOUNTED
     operations = [
         put(b"b", b"9"),
         delete(b"a"),

@@ -7,10 +7,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from kvstore import protocol, protocol_codes
-from kvstore.protocol.leases import grant_body
-from kvstore.protocol.users import Right, User, UserKey, user_body, users_body
-from kvstore.protocol_codes import (
+from kvstore import protocol
+from kvstore.base import codes
+from kvstore.base.codes import (
     ADD_KEY,
     ADD_USER,
     EXCLUDE,
@@ -28,6 +27,8 @@ from kvstore.protocol_codes import (
     UPGRADE_NEEDED,
     WRITES,
 )
+from kvstore.protocol.leases import grant_body
+from kvstore.protocol.users import Right, User, UserKey, user_body, users_body
 from kvstore.state_machine import users as users_module
 from kvstore.state_machine.snapshot_format import CorruptState
 from raft.state_machine import restore_all
@@ -113,19 +114,19 @@ def test_a_removed_user_leaves_the_lists_of_others_and_takes_its_keys_along() ->
 
 def test_what_is_not_there_or_taken_is_refused_and_changes_nothing() -> None:
     log = UserLog()
-    assert log.change(GRANT, "web", READS, *APP)[0] == protocol_codes.USER_NOT_FOUND
+    assert log.change(GRANT, "web", READS, *APP)[0] == codes.USER_NOT_FOUND
     assert log.machine.users.revision == 0, "there still never was a user"
     log.add("web")
     log.add("other")
     log.change(ADD_KEY, "web", b"1", KEY)
     before = log.machine.users.digest()
     for change, code in (
-        ((ADD_USER, "web"), protocol_codes.USER_EXISTS),
-        ((ADD_KEY, "web", b"1", OTHER_KEY), protocol_codes.USER_EXISTS),
-        ((ADD_KEY, "web", b"2", KEY), protocol_codes.USER_EXISTS),
-        ((ADD_KEY, "other", b"1", KEY), protocol_codes.USER_EXISTS),
-        ((INCLUDE, "web", b"nobody"), protocol_codes.USER_NOT_FOUND),
-        ((REMOVE_USER, "nobody"), protocol_codes.USER_NOT_FOUND),
+        ((ADD_USER, "web"), codes.USER_EXISTS),
+        ((ADD_KEY, "web", b"1", OTHER_KEY), codes.USER_EXISTS),
+        ((ADD_KEY, "web", b"2", KEY), codes.USER_EXISTS),
+        ((ADD_KEY, "other", b"1", KEY), codes.USER_EXISTS),
+        ((INCLUDE, "web", b"nobody"), codes.USER_NOT_FOUND),
+        ((REMOVE_USER, "nobody"), codes.USER_NOT_FOUND),
     ):
         assert log.change(*change)[0] == code  # type: ignore[arg-type]
     assert log.ask(users_body("nobody"))[2:] == [log.machine.users.revision, 0, []]
@@ -138,11 +139,11 @@ def test_there_is_room_for_so_many_users_and_rights(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(users_module, "MAX_USER_BYTES", 2000)
     log = UserLog()
     log.add("a", *((READS, TREE, b"/%d" % number, b"") for number in range(3)))
-    assert log.change(GRANT, "a", READS, TREE, b"/3", b"")[0] == protocol_codes.TOO_MANY_USERS
+    assert log.change(GRANT, "a", READS, TREE, b"/3", b"")[0] == codes.TOO_MANY_USERS
     assert log.change(GRANT, "a", WRITES, TREE, b"/2", b"")[0] == OK
     log.add("b")
-    assert log.change(ADD_USER, "c")[0] == protocol_codes.TOO_MANY_USERS
-    assert log.change(GRANT, "b", READS, TREE, b"/" + b"l" * 2000, b"")[0] == protocol_codes.TOO_MANY_USERS
+    assert log.change(ADD_USER, "c")[0] == codes.TOO_MANY_USERS
+    assert log.change(GRANT, "b", READS, TREE, b"/" + b"l" * 2000, b"")[0] == codes.TOO_MANY_USERS
     assert log.change(REMOVE_USER, "a")[0] == OK and log.change(ADD_USER, "c")[0] == OK
 
 
@@ -173,10 +174,10 @@ def test_a_change_in_a_session_is_made_once() -> None:
         (GRANT, b"web", 1, TREE, b"/a/", b""),
         (GRANT, b"web", 1, TREE, b"a", b""),
         (GRANT, b"web", 1, TREE, b"/a", b"/b"),
-        (GRANT, b"web", 1, protocol_codes.KEY_RANGE, b"", b""),
-        (GRANT, b"web", 1, protocol_codes.KEY_RANGE, b"b", b"a"),
-        (GRANT, b"web", 1, protocol_codes.NO_KEYS, b"", b""),
-        (GRANT, b"web", 4, protocol_codes.NO_KEYS, b"a", b""),
+        (GRANT, b"web", 1, codes.KEY_RANGE, b"", b""),
+        (GRANT, b"web", 1, codes.KEY_RANGE, b"b", b"a"),
+        (GRANT, b"web", 1, codes.NO_KEYS, b"", b""),
+        (GRANT, b"web", 4, codes.NO_KEYS, b"a", b""),
         (GRANT, b"web", 1, 3, b"a", b""),
         (GRANT, b"web", True, TREE, b"/a", b""),
         (GRANT, b"web", 1, TREE, "/a", b""),
@@ -192,16 +193,14 @@ def test_a_change_in_a_session_is_made_once() -> None:
 )
 def test_a_malformed_change_is_refused(change: tuple[object, ...]) -> None:
     log = UserLog()
-    assert (
-        log.apply(msgpack.packb((0, 0, 0, protocol_codes.CHANGE_USER, *change)))[0][0] == protocol.BAD_REQUEST
-    )
+    assert log.apply(msgpack.packb((0, 0, 0, codes.CHANGE_USER, *change)))[0][0] == protocol.BAD_REQUEST
 
 
 def test_what_is_too_long_is_refused() -> None:
     log = UserLog()
     for change in (
         (GRANT, "web", 1, TREE, b"/" + b"a" * 4097, b""),
-        (GRANT, "web", 1, protocol_codes.KEY_RANGE, b"a", b"b" * 4098),
+        (GRANT, "web", 1, codes.KEY_RANGE, b"a", b"b" * 4098),
         (SET_PASSWORD, "web", b"h" * 513),
     ):
         assert log.change(*change)[0] == protocol.TOO_LARGE  # type: ignore[arg-type]
@@ -212,8 +211,8 @@ def test_what_is_too_long_is_refused() -> None:
 
 def filled() -> UserLog:
     log = UserLog()
-    log.add("web", (READS, *APP), (protocol_codes.OPERATES, protocol_codes.NO_KEYS, b"", b""))
-    log.add("grün", (WRITES, protocol_codes.KEY_RANGE, b"a", b"\x00"))
+    log.add("web", (READS, *APP), (codes.OPERATES, codes.NO_KEYS, b"", b""))
+    log.add("grün", (WRITES, codes.KEY_RANGE, b"a", b"\x00"))
     log.change(INCLUDE, "web", "grün".encode())
     log.change(ADD_KEY, "web", b"1", KEY)
     log.change(SET_PASSWORD, "web", b"salted")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol import archives, history, leases
 from kvstore.protocol.snapshot_requests import digest_of
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvstore.base.codes import ADD_USER, GRANT, OK, TREE
 from kvstore.protocol.users import User, decode_user, user_body, users_body
-from kvstore.protocol_codes import ADD_USER, GRANT, OK, TREE
 from tests.kvstore.state_machine.machine_log import Log
 
 APP = (TREE, b"/app", b"")

@@ -11,13 +11,7 @@ from hypothesis import strategies as st
 
 from actors.connection_permissions import EVERYTHING
 from kvstore import errors, protocol
-from kvstore.client.engine.watch import ClusterWatch, TreeWatch
-from kvstore.client.engine.watches import Phase, Watch, Watches
-from kvstore.protocol import prefix_range
-from kvstore.protocol.key_paths import is_at_or_below, normal_path, tree_range
-from kvstore.protocol.users import Right, user_body, user_tag_of
-from kvstore.protocol.watch import is_tree_topic, parse_stream_topic, stream_topic
-from kvstore.protocol_codes import (
+from kvstore.base.codes import (
     ADD_USER,
     ADMINISTERS,
     CLUSTER_TOPIC,
@@ -32,6 +26,12 @@ from kvstore.protocol_codes import (
     TREE_ONLY,
     WRITES,
 )
+from kvstore.client.engine.watch import ClusterWatch, TreeWatch
+from kvstore.client.engine.watches import Phase, Watch, Watches
+from kvstore.protocol import prefix_range
+from kvstore.protocol.key_paths import is_at_or_below, normal_path, tree_range
+from kvstore.protocol.users import Right, user_body, user_tag_of
+from kvstore.protocol.watch import is_tree_topic, parse_stream_topic, stream_topic
 from kvstore.state_machine.rights import Rights
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub

@@ -6,12 +6,12 @@ import msgpack
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import TREE_ONLY
 from kvstore.client.engine.watch import TreeWatch
 from kvstore.client.engine.watches import Phase
 from kvstore.protocol import PREV_KV, watch
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.watch import stream_topic
-from kvstore.protocol_codes import TREE_ONLY
 from kvstore.state_machine import watch_history_reads
 from tests.kvstore.state_machine.machine_log import Log
 from tests.kvstore.watch.fed_hub import Hub, seen

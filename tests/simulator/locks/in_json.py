@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
-from tests.kvstore.state_machine.plain_turns import PLAIN, key_in
+from tests.kvstore.state_machine.plain_locks import PLAIN, key_in
 from tests.simulator.locks.judge import Attempt, Judge
 from tests.simulator.locks.programs import HOLD_SECONDS, NAMES, PATIENCE_SECONDS, TTL_SECONDS
 from tests.simulator.plain.asker import Asker, Fields

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tests.kvstore.state_machine.plain_turns import GONE, HELD, are_rivals, key_in, state_of
+from tests.kvstore.state_machine.plain_locks import GONE, HELD, are_rivals, key_in, state_of
 from tests.simulator.cluster import Cluster
 from tests.simulator.lessees import TOLERANCE_SECONDS
 from tests.simulator.model import StoreModel

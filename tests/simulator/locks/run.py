@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from kvstore import protocol
-from tests.kvstore.state_machine.plain_turns import key_in
+from tests.kvstore.state_machine.plain_locks import key_in
 from tests.simulator.cluster import SimulatedNode
 from tests.simulator.locks.in_json import Guest, JsonContender
 from tests.simulator.locks.judge import Judge

@@ -7,8 +7,8 @@ from functools import partial
 from random import Random
 
 from kvstore import protocol
+from kvstore.base.codes import ADD_KEY, ADD_USER, GRANT, READS, REVOKE, TREE
 from kvstore.protocol.users import Right, user_body
-from kvstore.protocol_codes import ADD_KEY, ADD_USER, GRANT, READS, REVOKE, TREE
 from tests.simulator.model import Record, StoreModel
 from tests.simulator.plain.asker import Asker, Fields, record_of
 from tests.simulator.tracing import Violation

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
-from tests.kvstore.state_machine.plain_turns import HELD
+from tests.kvstore.state_machine.plain_locks import HELD
 from tests.kvstore.state_machine.recipes.plain_places import ID, delayed_jobs, named, place_of
 from tests.kvstore.state_machine.recipes.plain_rates import PlainRate
 from tests.simulator.cluster import DATE, Cluster

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore.protocol.command_decoding import decode_read
-from tests.kvstore.state_machine.plain_turns import WAITING
+from tests.kvstore.state_machine.plain_locks import WAITING
 from tests.kvstore.state_machine.recipes.plain_places import UNCLAIMED, place_of
 from tests.kvstore.state_machine.recipes.plain_recipes import OWN_LEASES
 from tests.simulator.cluster import DATE, Cluster, SimulatedNode

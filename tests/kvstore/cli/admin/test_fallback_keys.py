@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import archiver, snapshot_schedule
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.kvstore.cli.snapshot_source import Source
 
 

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from kvstore.cli import cli, exit_codes
-from kvstore.key_files import (
+from kvstore.system.key_files import (
     ClientKeys,
     ClusterKeys,
     key_text,

@@ -13,7 +13,7 @@ from kvstore.cli import cli, exit_codes
 from kvstore.cli.options import Invocation
 from kvstore.client import Alarm, Member, Membership, NodeStatus
 from kvstore.errors import ChangeRefused, ChangeUnfinished, NotMember, OutcomeUnknown, Unreachable
-from kvstore.key_files import ClusterKeys, new_pair
+from kvstore.system.key_files import ClusterKeys, new_pair
 
 ENDPOINTS = [f"tcp://127.0.0.1:700{number}" for number in (1, 2, 3)]
 PEERS = [f"tcp://127.0.0.1:710{number}" for number in (1, 2, 3)]

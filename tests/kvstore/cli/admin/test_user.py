@@ -12,14 +12,14 @@ import msgpack
 import pytest
 from click.testing import CliRunner, Result
 
-from kvstore import protocol_codes
+from kvstore.base import codes
 from kvstore.cli import cli, exit_codes
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.users import Users
 from kvstore.errors import AssentError, OutcomeUnknown, Unreachable, error_of_result
 from kvstore.etcd.passwords import is_right
-from kvstore.key_files import ClusterKeys, key_text, new_pair, read_client_keys, write_client_keys
 from kvstore.protocol.users import user_body
+from kvstore.system.key_files import ClusterKeys, key_text, new_pair, read_client_keys, write_client_keys
 from tests.harness.file_calls import FileCalls
 from tests.kvstore.state_machine.machine_log import Log
 
@@ -31,7 +31,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.log = Log()
-        self.log.apply(user_body(0, 0, 0, protocol_codes.ADD_USER, "somebody"))  # so that no member is asked
+        self.log.apply(user_body(0, 0, 0, codes.ADD_USER, "somebody"))  # so that no member is asked
         self.fails_at: int | None = None  # an action; None: all goes well
         self.is_lost = False  # whether what fails was carried out
 
@@ -63,7 +63,7 @@ class Cluster:
             return end.value
 
     def _answer(self, call: Call) -> Any:
-        if call.kind == protocol_codes.STATUS:
+        if call.kind == codes.STATUS:
             return _Status()
         if call.encode is None:
             result = self.log.ask(call.body)
@@ -75,7 +75,7 @@ class Cluster:
             [result] = self.log.apply(body)
             if fails:
                 raise OutcomeUnknown("the answer was lost")
-        if result[0] != protocol_codes.OK:
+        if result[0] != codes.OK:
             raise error_of_result(result)
         return call.decode(result)
 
@@ -126,9 +126,7 @@ def test_one_command_makes_a_user_its_rights_and_its_key(cluster: Cluster, monke
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-@pytest.mark.parametrize(
-    "action", [protocol_codes.ADD_USER, protocol_codes.GRANT, protocol_codes.INCLUDE, protocol_codes.ADD_KEY]
-)
+@pytest.mark.parametrize("action", [codes.ADD_USER, codes.GRANT, codes.INCLUDE, codes.ADD_KEY])
 def test_the_same_command_finishes_what_failed_in_the_middle(
     cluster: Cluster, action: int, is_lost: bool
 ) -> None:
@@ -325,7 +323,7 @@ def test_an_add_widens_no_user_that_it_has_not_begun(cluster: Cluster) -> None:
     told = run(cluster, "add", "somebody", "--read", "/a b", "--admin", expect=exit_codes.REFUSED).stderr
     assert "`assent user grant somebody --admin --read '/a b'`" in told
     assert rights(cluster, "somebody") == [] and os.listdir() == ["root.key"]
-    cluster.fails_at = protocol_codes.GRANT
+    cluster.fails_at = codes.GRANT
     run(cluster, "add", "web", "--read", "/a", expect=exit_codes.UNREACHABLE)
     cluster.fails_at = None
     run(cluster, "add", "web", "--admin", expect=exit_codes.REFUSED)
@@ -337,7 +335,7 @@ def test_what_makes_an_admin_is_revoked_last(cluster: Cluster) -> None:
     for admin in (["--admin"], ["--rights-of", "admins"]):
         run(cluster, "grant", "somebody", "--read", "/r")
         run(cluster, "add", "adm", *admin, "--rights-of", "somebody", "--no-key")
-        cluster.fails_at, cluster.is_lost = protocol_codes.EXCLUDE, True
+        cluster.fails_at, cluster.is_lost = codes.EXCLUDE, True
         run(cluster, "revoke", "adm", *admin, "--rights-of", "somebody", expect=exit_codes.OUTCOME_UNKNOWN)
         cluster.fails_at = None
         left = cluster.users.show("adm")
@@ -350,7 +348,7 @@ def test_an_unfinished_key_is_kept_while_it_is_known_and_never_comes_back(cluste
     os.rename("x.key", "x.key.new")
     old = read_client_keys("x.key.new").pair
     run(cluster, "key", "add", "x", "other", "--file", "x.key", expect=exit_codes.USAGE)
-    cluster.fails_at = protocol_codes.ADD_KEY
+    cluster.fails_at = codes.ADD_KEY
     run(cluster, "add", "x", expect=exit_codes.UNREACHABLE)
     cluster.fails_at = None
     assert read_client_keys("x.key.new").pair == old
@@ -360,7 +358,7 @@ def test_an_unfinished_key_is_kept_while_it_is_known_and_never_comes_back(cluste
 
 
 def test_too_many_rights_change_nothing(cluster: Cluster) -> None:
-    many = [f"--read=/{number}" for number in range(protocol_codes.MAX_USER_ITEMS)]
+    many = [f"--read=/{number}" for number in range(codes.MAX_USER_ITEMS)]
     run(cluster, "add", "web", "--read=/one", *many, expect=exit_codes.REFUSED)
     run(cluster, "grant", "somebody", "--read=/one")
     run(cluster, "grant", "somebody", *many, expect=exit_codes.REFUSED)

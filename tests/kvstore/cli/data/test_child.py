@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvstore.posix.child_command import ChildCommand, signal_group
+from kvstore.system.posix.child_command import ChildCommand, signal_group
 from tests.harness.waiting import wait_for
 
 SERVER = """

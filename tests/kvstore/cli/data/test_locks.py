@@ -20,12 +20,12 @@ import pytest
 from click.testing import CliRunner
 
 from actors import ManualClock
+from kvstore.base.codes import WAIT
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.data import locks
 from kvstore.client import Client, logger
-from kvstore.client_lease_clock import LOOK_SECONDS
-from kvstore.posix import descendants, guard_process
-from kvstore.protocol_codes import WAIT
+from kvstore.system.lease_clock import LOOK_SECONDS
+from kvstore.system.posix import descendants, guard_process
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import (
     WAIT_SECONDS,
@@ -346,7 +346,7 @@ def test_what_a_command_leaves_behind_when_it_ends_by_itself_stays(cluster):
 AS_FIRST_PROCESS = """
 import sys
 from kvstore.cli import run
-from kvstore.posix.descendants import adopt_orphans
+from kvstore.system.posix.descendants import adopt_orphans
 adopt_orphans()
 sys.exit(run(sys.argv[1:]))
 """

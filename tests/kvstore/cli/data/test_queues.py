@@ -12,8 +12,8 @@ from click.testing import CliRunner, Result
 from kvstore.cli import cli
 from kvstore.cli.data import queues
 from kvstore.client import Client
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.recipes import Queue
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.kvstore.client.fake_server import FakeCluster
 

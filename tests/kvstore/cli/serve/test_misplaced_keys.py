@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli
-from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
+from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from tests.kvstore.node.least_settings import CLUSTER
 
 

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 from kvstore.cli import cli, exit_codes
 from kvstore.client import Client
-from kvstore.key_files import ClusterKeys, new_pair, write_cluster_keys
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
+from kvstore.system.key_files import ClusterKeys, new_pair, write_cluster_keys
 from tests.harness.waiting import wait_for
 from tests.kvstore.backup.damaged import (
     DAMAGES,

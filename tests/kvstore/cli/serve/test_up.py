@@ -22,8 +22,8 @@ import pytest
 from kvstore.cli.serve.local_cluster import LocalCluster, existing_cluster
 from kvstore.cli.serve.up import Proxies
 from kvstore.client import Client, KeyRefused
-from kvstore.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.node.config.settings import derive_cluster_id
+from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from kvstore.testing.ports import free_ports
 from raft.disk.data_directory import DataDirectory
 from tests.harness.waiting import wait_for

@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
+from kvstore.base.codes import MAX_PUT_BYTES
 from kvstore.client import Client
 from kvstore.move.assent_side import AssentSide
 from kvstore.move.errors import NotOurs
 from kvstore.move.mirror import Mirror, is_parking
-from kvstore.protocol_codes import MAX_PUT_BYTES
 from tests.harness.draws import draws
 from tests.kvstore.cli.transfer.two_stores import Both, gateway, started
 from tests.kvstore.client.fake_server import FakeCluster

@@ -14,7 +14,7 @@ from kvstore import protocol
 from kvstore.client import Client, State
 from kvstore.client.blocking.waiting_threads import Waiter
 from kvstore.client.ops.kv import put_call
-from kvstore.this_system import READABLE
+from kvstore.system.this_system import READABLE
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster, Plan
 from tests.nobody import nobody

@@ -117,7 +117,7 @@ def test_three_probes_without_an_answer_end_a_connection_where_the_system_has_no
 @pytest.fixture
 def watch_on_macos(monkeypatch):
     """Yields a watch's connection and its far end. As on macOS, a poll for no event reports nothing."""
-    monkeypatch.setattr("kvstore.posix.calls.sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr("kvstore.system.posix.calls.sys", SimpleNamespace(platform="darwin"))
     monkeypatch.setattr(zmq, "zmq_poll", lambda *_: [])
     heard = Heard()
     end, found = connect(heard.connections, 2), heard.connections._connections[2]

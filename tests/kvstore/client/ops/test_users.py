@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvstore import protocol_codes
+from kvstore.base import codes
 from kvstore.client import BadRequest, Right, User, UserChange, UserNotFound
 from kvstore.client.ops.users import Users, rights_of
 from tests.kvstore.client.pretended_members import Cluster
@@ -22,14 +22,14 @@ def test_a_user_is_added_with_its_rights() -> None:
         "web", read="/app/", write=["/app/web", b"logs"], read_prefix="x", operate=True
     )
     assert added == UserChange(9, 21, True)
-    reads, writes = protocol_codes.READS, protocol_codes.READS | protocol_codes.WRITES
+    reads, writes = codes.READS, codes.READS | codes.WRITES
     assert cluster.commands == [
-        [protocol_codes.ADD_USER, b"web"],
-        [protocol_codes.GRANT, b"web", reads, protocol_codes.TREE, b"/app", b""],
-        [protocol_codes.GRANT, b"web", reads, protocol_codes.KEY_RANGE, b"x", b"y"],
-        [protocol_codes.GRANT, b"web", writes, protocol_codes.TREE, b"/app/web", b""],
-        [protocol_codes.GRANT, b"web", writes, protocol_codes.TREE, b"/logs", b""],
-        [protocol_codes.GRANT, b"web", protocol_codes.OPERATES, protocol_codes.NO_KEYS, b"", b""],
+        [codes.ADD_USER, b"web"],
+        [codes.GRANT, b"web", reads, codes.TREE, b"/app", b""],
+        [codes.GRANT, b"web", reads, codes.KEY_RANGE, b"x", b"y"],
+        [codes.GRANT, b"web", writes, codes.TREE, b"/app/web", b""],
+        [codes.GRANT, b"web", writes, codes.TREE, b"/logs", b""],
+        [codes.GRANT, b"web", codes.OPERATES, codes.NO_KEYS, b"", b""],
     ]
 
 
@@ -48,20 +48,20 @@ def test_every_other_change_is_one_command() -> None:
     users.require_login(required=False)
     users.remove("web")
     assert cluster.commands == [
-        [protocol_codes.REVOKE, b"web", protocol_codes.ADMINISTERS, protocol_codes.NO_KEYS, b"", b""],
-        [protocol_codes.INCLUDE, b"web", b"readers"],
-        [protocol_codes.EXCLUDE, b"web", b"readers"],
-        [protocol_codes.ADD_KEY, b"web", b"host-a", bytes(32)],
-        [protocol_codes.REMOVE_KEY, b"web", b"host-a"],
-        [protocol_codes.SET_PASSWORD, b"web", b"scrypt:2:8:1:c2FsdA==:aGFzaA=="],
-        [protocol_codes.SET_LOGIN, b"", 0],
-        [protocol_codes.REMOVE_USER, b"web"],
+        [codes.REVOKE, b"web", codes.ADMINISTERS, codes.NO_KEYS, b"", b""],
+        [codes.INCLUDE, b"web", b"readers"],
+        [codes.EXCLUDE, b"web", b"readers"],
+        [codes.ADD_KEY, b"web", b"host-a", bytes(32)],
+        [codes.REMOVE_KEY, b"web", b"host-a"],
+        [codes.SET_PASSWORD, b"web", b"scrypt:2:8:1:c2FsdA==:aGFzaA=="],
+        [codes.SET_LOGIN, b"", 0],
+        [codes.REMOVE_USER, b"web"],
     ]
 
 
 def test_users_are_listed_and_shown() -> None:
     cluster = Cluster()
-    right = [protocol_codes.READS, protocol_codes.TREE, b"/app", b""]
+    right = [codes.READS, codes.TREE, b"/app", b""]
     cluster.listed = [[b"web", 12, [right], [b"readers"], [[13, b"host-a", bytes(32)]], b""]]
     listed = users_of(cluster).list()
     assert (listed.users_revision, listed.must_log_in) == (4, False)
@@ -89,4 +89,4 @@ def test_wrong_arguments_are_refused_before_anything_is_sent() -> None:
     with pytest.raises(BadRequest, match="1 to 255 bytes"):
         users.remove("")
     assert cluster.commands == cluster.asked_nodes == []
-    assert rights_of({"write": ("/a", "a/"), "admin": False}) == [Right(3, protocol_codes.TREE, b"/a", b"")]
+    assert rights_of({"write": ("/a", "a/"), "admin": False}) == [Right(3, codes.TREE, b"/a", b"")]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgpack
 import pytest
 
+from kvstore.base.codes import LEASE_KEEPALIVE, WRITE
 from kvstore.etcd.errors import (
     FAILED_PRECONDITION,
     NOT_FOUND,
@@ -29,7 +30,6 @@ from kvstore.etcd.proto.messages import (
     TxnRequest,
 )
 from kvstore.etcd.services.table import BY_GATEWAY_PATH
-from kvstore.protocol_codes import LEASE_KEEPALIVE, WRITE
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 
 NOT_THERE = (NOT_FOUND, "etcdserver: requested lease not found")

@@ -7,11 +7,11 @@ import logging
 
 import pytest
 
+from kvstore.base.codes import MAX_TXN_OPERATIONS
 from kvstore.etcd.errors import DENIED
 from kvstore.etcd.proto.admin import AuthEnableRequest
 from kvstore.etcd.proto.messages import LeaseRevokeRequest
 from kvstore.etcd.services import ownerless
-from kvstore.protocol_codes import MAX_TXN_OPERATIONS
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import LIMIT_TEXT
 from kvstore.gateway import pending_requests
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.connections import CLIENT_PORT
@@ -16,7 +17,6 @@ from kvstore.gateway.gateway_actor import Spent
 from kvstore.protocol import Refusal, put_body
 from kvstore.protocol.leases import keepalive_body
 from kvstore.protocol.users import user_tag_of
-from kvstore.protocol_codes import LIMIT_TEXT
 from raft.actor_messages import Applied, Propose, Read
 from tests.kvstore.gateway.lone_gateway import FOLLOWS, OK, Node
 

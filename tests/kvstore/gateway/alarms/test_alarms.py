@@ -16,7 +16,7 @@ from kvstore.gateway.cluster.founder_checks import Founders, founder_causes, fou
 from kvstore.gateway.overview import Overview
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.member_notes import Note, with_note
-from kvstore.remedies import AlarmCause, remedy_name
+from kvstore.protocol.remedies import AlarmCause, remedy_name
 from kvstore.state_machine.alarms import store_causes
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub

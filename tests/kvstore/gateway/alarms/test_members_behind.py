@@ -9,9 +9,9 @@ from kvstore.gateway.alarms.alarm_list import ALARMS
 from kvstore.gateway.alarms.members_behind import MembersBehind, Stored
 from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import OK, AskedNode, SeenCluster
-from kvstore.http.health import readiness
-from kvstore.http.observation_types import SeenNode
-from kvstore.http.problems import problems
+from kvstore.http.monitor.health import readiness
+from kvstore.http.monitor.observation_types import SeenNode
+from kvstore.http.monitor.problems import problems
 from kvstore.protocol.watch import stream_topic
 from kvstore.watch.hub import WatchHub
 from tests.harness import memory_cluster

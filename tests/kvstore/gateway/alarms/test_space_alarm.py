@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from kvstore import protocol
+from kvstore.base.codes import REMOVE_KEY
 from kvstore.errors import OutcomeUnknown, SpaceExceeded, error_of_result
 from kvstore.gateway.alarms.space_alarm import REPORT_EXPIRY_SECONDS, SpaceAlarm, SpaceNotice, runs
 from kvstore.protocol import close_session_body, delete_body, open_session_body, put_body
 from kvstore.protocol.users import user_body
-from kvstore.protocol_codes import REMOVE_KEY
 from raft.replication.disk_space_check import CHECKS_AFTER_FAILURE, CHECKS_UNTIL_ENOUGH, SpaceThreshold
 from raft.storage import Space
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from kvstore.base.codes import CLUSTER_VERSION
 from kvstore.gateway.cluster.cluster_version import ClusterVersion, KnownVersion
-from kvstore.protocol_codes import CLUSTER_VERSION
 
 OTHERS = frozenset({"n2", "n3"})
 

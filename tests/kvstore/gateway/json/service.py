@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
-from kvstore.key_files import ClusterKeys, pair_of
+from kvstore.base import codes
 from kvstore.protocol.users import user_body
+from kvstore.system.key_files import ClusterKeys, pair_of
 from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.gateway.json.plain import Plain
 

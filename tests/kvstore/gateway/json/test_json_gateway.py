@@ -8,6 +8,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import USER_TAG
 from kvstore.gateway import pending_requests
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.connections import CLIENT_PORT, Forwarded, Returned
@@ -16,7 +17,6 @@ from kvstore.gateway.json.answers import TURN_BYTES
 from kvstore.gateway.refusals import refusal_of_routing_id
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES
 from kvstore.node.node_without_cluster import WaitingActor
-from kvstore.protocol_codes import USER_TAG
 from raft.actor_messages import Applied, Propose, Read, RoleChanged
 from tests.harness.memory_cluster import settings_of
 from tests.kvstore.gateway.lone_gateway import FOLLOWS, KNOWN, LEADS, OK, WEB, Node

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
+from kvstore.base.codes import RAISE_REVISION
 from kvstore.client.history import undo
 from kvstore.client.steps import Ask
 from kvstore.errors import error_of_result
-from kvstore.protocol_codes import RAISE_REVISION
 from tests.harness.memory_cluster import MemoryCluster
 from tests.kvstore.gateway.json.plain import Plain
 

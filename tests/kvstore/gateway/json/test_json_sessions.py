@@ -8,7 +8,7 @@ from dataclasses import astuple
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.gateway.json import forgotten_sessions
 from kvstore.gateway.json.forgotten_sessions import REPEAT_SECONDS, ForgottenSessions
 from kvstore.gateway.json.forwarder import BATCH_WRITES

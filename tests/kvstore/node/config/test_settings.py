@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from kvstore.node.config.settings import (
     MAX_PRIORITY,
     SETTING_NAMES,
@@ -23,6 +22,7 @@ from kvstore.node.config.settings import (
 from kvstore.protocol.admin import RemoveMember, decode_admin, encode_admin
 from kvstore.protocol.node_names import EXPECTED, LONGEST_NAME
 from kvstore.state_machine.compaction_policy import HistoryPolicy
+from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from raft.disk.segment import MAX_ID_BYTES
 from tests.kvstore.node.least_settings import CLUSTER, ENOUGH
 

@@ -11,7 +11,7 @@ import msgpack
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol import history
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.state_machine import children, long_range_reads
 from kvstore.state_machine.history import reads as history_reads
 from kvstore.state_machine.history import snapshot_items

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from tests.kvstore.state_machine.plain_turns import GONE, HELD, WAITING, contenders
+from tests.kvstore.state_machine.plain_locks import GONE, HELD, WAITING, contenders
 
 OTHER_SIZE, UNCLAIMED = 3, 4
 ID = rb"\d{3}-[0-9a-fA-F]+-[^/]*"

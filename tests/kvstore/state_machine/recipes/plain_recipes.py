@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from tests.kvstore.state_machine.plain_transaction import holds
 from tests.kvstore.state_machine.recipes.plain_places import CLAIM, ID, delayed_jobs, free_jobs, named
 from tests.kvstore.state_machine.recipes.plain_rates import PlainRate

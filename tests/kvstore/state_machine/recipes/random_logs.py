@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol import leases
 from kvstore.protocol.history import time_body, version_body, with_message
 from tests.kvstore.state_machine import transaction_log as txn

@@ -7,10 +7,10 @@ from typing import Any
 import msgpack
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.history import time_body, version_body
+from kvstore.protocol.locks import place_body
 from kvstore.protocol.transaction_encoding import encode_list
-from kvstore.protocol.turns import place_body
 from kvstore.protocol.users import user_tag_of
 from tests.kvstore.state_machine.lease_log import LeaseLog
 from tests.kvstore.state_machine.recipes.plain_recipes import DONE

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
 from kvstore.archive import stops
+from kvstore.base import codes
+from kvstore.base.codes import KEY_RANGE, OK, PERMISSION_DENIED, READS, TREE, WRITES
 from kvstore.protocol.history import change_body, version_body, with_message
+from kvstore.protocol.locks import place_body
 from kvstore.protocol.recipes import FOREIGN_TEXT, refused_rate_body
-from kvstore.protocol.turns import place_body
 from kvstore.protocol.users import user_tag_of
-from kvstore.protocol_codes import KEY_RANGE, OK, PERMISSION_DENIED, READS, TREE, WRITES
 from tests.harness.bodies import set_quota_body
 from tests.kvstore.state_machine.recipes.plain_recipes import DEAD, LATER
 from tests.kvstore.state_machine.recipes.recipe_log import (

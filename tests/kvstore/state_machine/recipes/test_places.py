@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kvstore.state_machine.plain_turns import GONE, HELD, WAITING
+from tests.kvstore.state_machine.plain_locks import GONE, HELD, WAITING
 from tests.kvstore.state_machine.recipes.plain_places import OTHER_SIZE, UNCLAIMED
 from tests.kvstore.state_machine.recipes.recipe_log import RecipeLog, enqueue, take
 

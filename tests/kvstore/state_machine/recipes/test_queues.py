@@ -7,7 +7,7 @@ import json
 import pytest
 
 from kvstore import protocol
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.protocol.recipes import JOB_KEY_BYTES
 from kvstore.state_machine.recipes import jobs, queues
 from tests.harness.bodies import set_quota_body

@@ -11,8 +11,8 @@ from random import Random
 import msgpack
 import pytest
 
-from kvstore import protocol_codes as codes
-from kvstore.protocol.turns import place_body
+from kvstore.base import codes
+from kvstore.protocol.locks import place_body
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.recipes import jobs, queues
 from kvstore.state_machine.state_machine import StoreMachine

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore import protocol_codes as codes
+from kvstore.base import codes
 from kvstore.state_machine import lease_commands
 from kvstore.state_machine.put_batches import FEW_PUTS
 from tests.kvstore.state_machine.recipes.plain_recipes import IDLE_LEASES, OWN_LEASES

@@ -1,0 +1,173 @@
+"""Keeps a request about a lock's contender until it has its turn, its key is gone, or its time is up.
+
+Every answer is the result of an ordinary read TURN, a *look*, which checks the user's rights. A request joins
+its line before the first look, so no change falls between the two. Looks are local: a state that has the
+contender's key is no older than its claim, and a turn lasts as long as the key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Final
+
+import msgpack
+
+from kvstore import protocol
+from kvstore.base.codes import LIMIT_TEXT, PLACE, TURN
+from kvstore.gateway.json.operations import TIMEOUT_SECONDS
+from kvstore.gateway.overview import Sources
+from kvstore.gateway.pending_requests import Look, PendingFrame
+from kvstore.gateway.refusals import Cause
+from kvstore.gateway.replies import Replies
+from kvstore.gateway.waiting.lists import Lines
+from kvstore.gateway.waiting.room import Waiter, WaitingRoom
+from kvstore.protocol.command_decoding import decode_read
+from kvstore.protocol.fields import KIND
+from kvstore.protocol.locks import MAX_WAIT_MS, UNCLAIMED, WAITING, key_of, line_of
+from kvstore.protocol.users import user_tag_and_body
+
+MAX_TURNS: Final = 20_000
+_WAITS: Final = WAITING, UNCLAIMED
+MAX_LOOKS: Final = 256  # under way; the applier would refuse a larger crowd that needs the store read
+
+
+@dataclass(slots=True, eq=False)
+class _Contender(Waiter, Look):
+    turns: Turns
+    body: bytes
+    name: bytes
+    token: int
+    kind: int  # of its present or next look
+    is_counted: bool = False
+    sources: tuple[bytes, ...] = ()
+
+    def on_result(self, result: bytes) -> None:
+        self.turns._on_result(self, result)
+
+    def on_refusal(self, cause: Cause) -> None:
+        if self in self.turns._waiters:
+            self.turns._refuse(self, cause)
+
+
+@dataclass(slots=True)
+class _Glance(Look):
+    """The only look of a request that has no room to wait, but may be the first of its line."""
+
+    replies: Replies
+    frame: PendingFrame
+    no_room: Cause
+    wants_to_wait: bool
+
+    def on_result(self, result: bytes) -> None:
+        if self.wants_to_wait and result[1] == protocol.OK and msgpack.unpackb(result)[2] in _WAITS:
+            self.replies.refuse_overloaded(self.frame, self.no_room)
+        else:
+            self.replies.answer(self.frame, 0, 1, result)
+
+    def on_refusal(self, cause: Cause) -> None:
+        self.replies.refuse(self.frame, cause)
+
+
+class Turns(WaitingRoom[_Contender]):
+    """Serves frames of kind WAIT, and the waits of `lock` and `take` in JSON."""
+
+    most_waiters, most_reading = MAX_TURNS, MAX_LOOKS
+    too_many = Cause(protocol.OVERLOADED, f"{LIMIT_TEXT}too many contenders wait at this node")
+
+    def __init__(
+        self,
+        sources: Sources,
+        replies: Replies,
+        read: Callable[[PendingFrame, list[bytes], float], None],
+        reschedule: Callable[[], None],
+        now: Callable[[], float],
+    ) -> None:
+        super().__init__(sources, replies, read, reschedule)
+        self._now = now
+
+    @property
+    def _lines(self) -> Lines:
+        assert self._sources.lines is not None, "no request is admitted without them"
+        return self._sources.lines
+
+    def take_all(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        """Takes a frame of kind WAIT. Its requests are answered one by one, in any order."""
+        frame.request = None  # or the last waiter would keep the bodies of all
+        for place, body in enumerate(bodies):
+            self.take(frame if len(bodies) == 1 else frame.part(place, [body]), body, now)
+
+    def take(self, frame: PendingFrame, body: bytes, now: float, kind: int = protocol.STALE_READ) -> None:
+        """Takes a frame with one request. `kind` is that of the first look."""
+        read = decode_read(user_tag_and_body(body)[1])
+        if isinstance(read, bytes):  # the error of a malformed body
+            self._replies.answer(frame, 0, 1, read)
+            return
+        if read[KIND] not in (TURN, PLACE):
+            self._replies.answer_at_once(
+                frame, protocol.BAD_REQUEST, "a frame of kind WAIT takes only TURN and PLACE"
+            )
+            return
+        operation, name, folder, lease, token, wait_ms = read
+        sources: tuple[bytes, ...] = ()
+        if operation == PLACE:  # its second argument is a size
+            sources = () if folder else (name + b"/jobs", name + b"/jobs-later")
+            name, folder = line_of(name, folder), 0
+        key = key_of(name, folder, lease)
+        waiter = _Contender(frame, key, self, body, name, token, kind, operation == PLACE, sources)
+        if (cause := self._admit(waiter, min(wait_ms, MAX_WAIT_MS) / 1000, now)) is not None:
+            self._look(frame, body, protocol.READ, _Glance(self._replies, frame, cause, wait_ms > 0), now)
+            return
+        self._lines.add(waiter)
+        if self._lined_up or len(self._reading) >= self.most_reading:
+            self._wake(waiter)
+        else:
+            self._take_turn(waiter, now)
+        self.plan()
+
+    def tend(self, cause: Cause | None, *, is_leader: bool = False) -> None:
+        if self._sources.lines is not None:
+            self._lines.sweep()
+        super().tend(cause, is_leader=is_leader)
+
+    def _on_result(self, waiter: _Contender, result: bytes) -> None:
+        if waiter not in self._waiters:
+            return
+        if result[1] == protocol.OK:  # the code follows the array's head
+            _, revision, state, *detail = msgpack.unpackb(result)
+            now = self._now()
+            if revision < waiter.token and waiter.kind != protocol.READ:  # this node lacks the claim yet
+                waiter.kind = protocol.READ
+                self._read_again(waiter, now)
+                return
+            if state in _WAITS and now < waiter.until:
+                if any(detail):
+                    self._shorten(waiter, now + detail[0] / 1000)  # a delayed job is due then
+                waiter.kind = protocol.STALE_READ
+                self._rest(waiter)
+                return
+        self._end(waiter)
+        self._replies.answer(waiter.frame, 0, 1, result)
+
+    def _woken(self) -> Collection[_Contender]:
+        return self._lines.woken
+
+    def _forget_woken(self) -> None:
+        self._lines.woken.clear()
+
+    def _wake_all(self) -> None:
+        self._lines.wake_all()
+
+    def _read_again(self, waiter: _Contender, now: float) -> None:
+        self._look(waiter.frame, waiter.body, waiter.kind, waiter, now)
+
+    def _look(self, asked: PendingFrame, body: bytes, kind: int, look: Look, now: float) -> None:
+        end = now + TIMEOUT_SECONDS
+        frame = PendingFrame(asked.connection, 0, 1, 1, len(body), end, False, kind, now, asked.caller, look)
+        self._read(frame, [body], now)
+
+    def _expire(self, waiter: _Contender) -> None:
+        self._wake(waiter)
+
+    def _forget(self, waiter: _Contender) -> None:
+        self._lines.remove(waiter)

@@ -1,0 +1,86 @@
+"""Queues for the page: their counts, their dead jobs, and the retry of those.
+
+May know: the client, and the upkeep of queues, which `assent queue` uses, too.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from starlette.routing import Route
+
+from kvstore.client import AsyncClient
+from kvstore.http.ui import gaps
+from kvstore.http.ui.answers import Action, Found, Given, text_of
+from kvstore.http.ui.lease_listing import Reading
+from kvstore.http.ui.own_rights import OwnRights
+from kvstore.http.ui.past_reader import PastReader
+from kvstore.http.ui.read_routes import Question, route
+from kvstore.http.ui.shared_readings import SharedReadings
+from kvstore.recipes import queue_upkeep
+
+MAX_QUEUES: Final = 200  # in one answer
+MAX_RETRIED: Final = 10_000  # by one request, which must end before its connection does
+_READING: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 10.0}
+_NARROWED: Final = gaps.rights(queue_upkeep.ONLY_PATHS, "queues")
+
+
+class Queues:
+    """Those of one visitor. The counts need the names of all jobs, so requests share their readings."""
+
+    def __init__(self, client: AsyncClient, rights: OwnRights) -> None:
+        self._client = client
+        self._rights = rights
+        self._readings = SharedReadings(self._read)
+
+    def routes(self) -> list[Route]:
+        return [route("queues", self._list, needs_leader=True), route("queues/dead", self._dead)]
+
+    def actions(self) -> dict[str, Action]:
+        return {"queues/retry": self._retry}
+
+    async def _read(self, path: bytes) -> tuple[list[queue_upkeep.QueueRow], list[gaps.Gap | None]]:
+        """Asks first whether the user may read all keys: a refusal would be a line in the audit log."""
+        is_narrowed = not path and not await self._rights.reads_all(_READING)
+        steps = queue_upkeep.list_queues(b"/" if is_narrowed else path, MAX_QUEUES)
+        rows, is_cut = await self._client.lowlevel.run(steps)
+        cut = gaps.cut(f"these are only {MAX_QUEUES} of the queues. A longer path shows others", "queues")
+        return rows, [_NARROWED if is_narrowed else None, cut if is_cut else None]
+
+    async def _list(self, asked: Question, _: Reading) -> Found:
+        """The queues at and below `path`."""
+        (rows, lacking), gap = await self._readings.of(asked.key("path")).result()
+        queues = [row._asdict() | {"name": text_of(row.name)} for row in rows]
+        return {"queues": queues, "gaps": [gap, *lacking]}
+
+    async def _dead(self, asked: Question, reading: Reading) -> Found:
+        """The dead jobs of the queue `name` that follow the key `after`."""
+        steps = queue_upkeep.dead_jobs(_name(asked.key("name")), asked.key("after"))
+        page = await PastReader(self._client, reading).run(steps)
+        jobs = [job._asdict() | {"id": text_of(job.id)} for job in page.jobs]
+        return {"jobs": jobs, "more_after": text_of(page.after), "revision": page.revision}
+
+    async def _retry(self, given: Given) -> Found:
+        """Retries the job `id`, or else all jobs that were dead at the `revision` that the user has seen."""
+        name = _name(given.data("name"))
+        if given.has("id"):
+            steps = queue_upkeep.retry(name, [given.data("id")])
+        else:
+            steps = queue_upkeep.retry_all(name, until_revision=given.get("revision", int), most=MAX_RETRIED)
+        try:
+            retried = await self._client.lowlevel.run(steps)
+        finally:
+            self._readings.forget()
+        left = [[text_of(job_id), why] for job_id, why in retried.left.items()]
+        return {
+            "moved": retried.moved,
+            "left": left,
+            "left_count": retried.left_count,
+            "is_cut": retried.is_cut,
+        }
+
+
+def _name(given: bytes) -> bytes:
+    if not given.rstrip(b"/"):
+        raise ValueError("name: a queue needs a name")
+    return given.rstrip(b"/")

@@ -1,0 +1,78 @@
+"""Readings that cost much, because they pass the names of all keys below a path.
+
+May know: the client's errors. All requests share one reading, and the next one waits in proportion to its
+cost. So an open page takes a bounded share of the cluster, however large the path is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, Generic, TypeVar
+
+from kvstore.client import AssentError, DeadlineExceeded
+from kvstore.http.ui import gaps
+
+MAX_PATHS: Final = 8  # whose readings are kept
+REST: Final = 20  # a reading is reused for this many times as long as it took
+WAIT_SECONDS: Final = 1.5  # for a new reading; after that, the former one serves
+
+Result = TypeVar("Result")
+
+
+class SharedReading(Generic[Result]):
+    """The newest result of `read`."""
+
+    def __init__(self, read: Callable[[], Awaitable[Result]]) -> None:
+        self._read = read
+        self._last: tuple[Result, float] | AssentError = DeadlineExceeded(
+            "this is still being read: the path has many keys, no leader answers, or the user is over a limit"
+        )
+        self._reading: asyncio.Task[None] | None = None
+        self._rests_until = 0.0  # by the monotonic clock, like the time in `_last`
+
+    async def result(self) -> tuple[Result, gaps.Gap | None]:
+        """Raises the error of the last reading."""
+        if (self._reading is None or self._reading.done()) and time.monotonic() >= self._rests_until:
+            self._reading = asyncio.create_task(self._renew())
+        assert self._reading is not None, "a reading rests before its first time"
+        is_done, _ = await asyncio.wait([self._reading], timeout=WAIT_SECONDS)
+        if isinstance(self._last, AssentError):
+            raise self._last.with_traceback(None)
+        result, read_at = self._last
+        age_seconds = time.monotonic() - read_at
+        if is_done:
+            return result, gaps.aged(age_seconds)
+        return result, gaps.stale(
+            f"this was read {age_seconds:.0f} s ago, and a new reading has not ended yet"
+        )
+
+    async def _renew(self) -> None:
+        began_at = time.monotonic()
+        try:
+            self._last = await self._read(), began_at
+        except AssentError as error:
+            self._last = error
+        else:
+            self._rests_until = time.monotonic() + REST * (time.monotonic() - began_at)
+
+
+class SharedReadings(Generic[Result]):
+    """A reading for each of the paths that were asked for last."""
+
+    def __init__(self, read: Callable[[bytes], Awaitable[Result]]) -> None:
+        self._read = read
+        self._by_path: dict[bytes, SharedReading[Result]] = {}  # the latest is last
+
+    def of(self, path: bytes) -> SharedReading[Result]:
+        known = self._by_path.pop(path, None)
+        self._by_path[path] = known or SharedReading(partial(self._read, path))
+        if len(self._by_path) > MAX_PATHS:
+            del self._by_path[next(iter(self._by_path))]
+        return self._by_path[path]
+
+    def forget(self) -> None:
+        """Is called after a change, which its author must see at once."""
+        self._by_path.clear()

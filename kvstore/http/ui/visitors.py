@@ -1,0 +1,53 @@
+"""All reads and actions of the store, bound to the client of one visitor.
+
+Each visitor has its own handlers. So whatever they cache was read with this visitor's rights.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from kvstore.client import AsyncClient, Right
+from kvstore.http.ui.answers import Action
+from kvstore.http.ui.changes_as_json import changes_routes
+from kvstore.http.ui.download import download_routes
+from kvstore.http.ui.editing import editing_actions
+from kvstore.http.ui.jobs import jobs_routes
+from kvstore.http.ui.operating import operating_actions, users_routes
+from kvstore.http.ui.own_rights import OwnRights
+from kvstore.http.ui.plans import plan_actions
+from kvstore.http.ui.queues import Queues
+from kvstore.http.ui.store_as_json import ObserverView, store_routes
+from kvstore.http.ui.usage_as_json import usage_routes
+
+
+class Visitor:
+    """One visitor's handlers by URL path: `reads` for GET, and `actions` for POST.
+
+    The cluster enforces permissions. `rights` only tells the handlers what to show.
+    """
+
+    def __init__(
+        self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right] = ()
+    ) -> None:
+        self.rights = rights
+        queues = Queues(client, OwnRights(client, user, rights))
+        routes = [
+            *store_routes(client, observer, user=user, rights=rights),
+            *changes_routes(client, user=user, rights=rights),
+            *download_routes(client),
+            *jobs_routes(client),
+            *queues.routes(),
+            *usage_routes(client, observer, user=user, rights=rights),
+            *users_routes(client, user, rights),
+        ]
+        self.reads: dict[str, Callable[[Request], Awaitable[Response]]] = {
+            each.path: each.endpoint for each in routes
+        }
+        actions = (
+            editing_actions(client) | plan_actions(client) | operating_actions(client) | queues.actions()
+        )
+        self.actions: dict[str, Action] = {f"/api/{path}": action for path, action in actions.items()}

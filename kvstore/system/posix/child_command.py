@@ -1,0 +1,156 @@
+"""Runs the command of `assent run` in a process group, and ends it with all its descendants.
+
+May know: processes and signals. `lock_guard` ends a command together with a lock.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+
+from kvstore.system.command_unusable import CommandUnusable
+from kvstore.system.posix.terminal_loan import TerminalLoan
+
+_SEARCH_SECONDS = 0.5  # for descendants, before a signal: nobody adopts them once their parent has ended
+_LOOK_SECONDS = 0.05  # between two looks at a group that is ending
+_ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_PASSED_ON = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
+
+
+def signal_group(group: int, number: int) -> None:
+    """Signals a process group, unless all its processes have ended."""
+    try:
+        os.killpg(group, number)
+    except ProcessLookupError:
+        pass
+    except PermissionError:
+        if sys.platform != "darwin":  # which says so until the ended processes are collected
+            raise
+
+
+class ChildCommand:
+    """Runs a command in a process group of its own. Leaving the `with` block ends the whole group."""
+
+    process: subprocess.Popen[bytes]
+
+    def __init__(
+        self,
+        command: tuple[str, ...],
+        environment: Mapping[bytes, bytes],
+        *,
+        grace_seconds: float,
+        is_command_only: bool = False,
+    ) -> None:
+        self._is_command_only = is_command_only  # if so, its children get no signal while it runs
+        self._command = command
+        self._environment = environment
+        self._grace_seconds = grace_seconds
+
+    def __enter__(self) -> ChildCommand:
+        from kvstore.system.posix.descendants import Tie
+
+        self._tie = Tie()
+        # A signal that ends this process while the command starts would leave that without an owner.
+        early: list[int] = []
+        handlers = {number: signal.getsignal(number) for number in (*_ENDING, *_PASSED_ON)}
+        for number, handler in handlers.items():
+            if handler is not signal.SIG_IGN:
+                signal.signal(number, lambda number, frame: early.append(number))
+        try:
+            self.process = subprocess.Popen(
+                self._command, env=self._environment, process_group=0, preexec_fn=self._tie.take_own_group
+            )
+            self._loan = TerminalLoan(self.process.pid, self._command[0], self._signal)
+            pass_on = self.process.send_signal if self._is_command_only else self._signal
+            for number in _PASSED_ON:
+                if handlers[number] is not signal.SIG_IGN:
+                    handlers[number] = lambda number, frame: pass_on(number)
+        except OSError as error:
+            self._tie.cut()
+            raise CommandUnusable(self._command[0], error.strerror or str(error)) from None
+        finally:
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
+        try:
+            for caught in early:
+                signal.raise_signal(caught)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
+        """Asks the group to end, and kills what is left of it after the grace period.
+
+        So it does with descendants outside the group, as under `timeout`, unless the command has ended.
+        """
+        from kvstore.system.lease_clock import lease_now
+        from kvstore.system.posix.descendants import (
+            has_living,
+            is_alive,
+            outside_group,
+            signal_all,
+            signal_kept,
+        )
+
+        leader, found = self.process.pid, {}
+        if was_running := self.process.poll() is None:
+            until = lease_now() + _SEARCH_SECONDS
+            number = 0 if self._is_command_only else signal.SIGTERM  # 0 only finds the descendants
+            found = signal_all(leader, number, head_start_seconds=_SEARCH_SECONDS, until=until)
+            if self._is_command_only:
+                self.process.terminate()
+        else:
+            self._signal(signal.SIGTERM)
+        outside = outside_group(leader, found)
+        kill_at = lease_now() + self._grace_seconds
+
+        def wait() -> None:
+            with suppress(subprocess.TimeoutExpired):
+                self.process.wait(max(0.0, kill_at - lease_now()))
+                if self._is_command_only and was_running:  # now for what it has left behind
+                    self._signal(signal.SIGTERM)
+                    signal_kept(outside, signal.SIGTERM)
+            while lease_now() < kill_at and (any(map(is_alive, outside)) or has_living(leader)):
+                time.sleep(_LOOK_SECONDS)
+
+        try:
+            wait()
+        except (SystemExit, KeyboardInterrupt):
+            if kind is not KeyboardInterrupt:  # only a second Ctrl-C skips the grace
+                wait()
+            raise
+        finally:
+            self._signal(signal.SIGKILL)
+            signal_kept(outside, signal.SIGKILL)
+            self._tie.cut()
+            was_killed = self.process.wait() < 0 or was_running
+            self._loan.take_back(*found.values(), restores_modes=was_killed)
+
+    def exit_code(self) -> int | None:
+        """Returns the exit code as a shell shows it, or None while the command runs."""
+        from kvstore.system.posix.descendants import collect_orphans
+
+        code = self.process.poll()
+        if code is None:
+            self._loan.attend(self._stopped_by())
+        collect_orphans(self.process.pid)
+        return code if code is None or code >= 0 else 128 - code
+
+    def _stopped_by(self) -> int:
+        """Returns the signal that has stopped the command since the last call, or 0."""
+        with suppress(ChildProcessError):
+            changed, status = os.waitpid(self.process.pid, os.WNOHANG | os.WUNTRACED)
+            if changed and os.WIFSTOPPED(status):
+                return os.WSTOPSIG(status)
+            if changed:  # it has ended just now
+                self.process.returncode = os.waitstatus_to_exitcode(status)
+        return 0
+
+    def _signal(self, number: int) -> None:
+        signal_group(self.process.pid, number)

@@ -1,0 +1,119 @@
+"""All that clients and commands need of the operating system, where Windows differs from the others.
+
+May know: `kvstore.system.posix` and `kvstore.system.windows`. Each system loads only its own, and mypy checks
+both against their users. `kvstore/system/posix/calls.py` says what each name does. No other file of a client
+or a command asks which system it runs on. Large parts load at first use, because users notice the start-up
+time of a
+command.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+if sys.platform == "win32":
+    from kvstore.system.windows import calls
+else:
+    from kvstore.system.posix import calls
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from raft.disk.file_system import Files
+
+    if sys.platform == "win32":
+        from kvstore.system.windows.commands import ChildCommand as ChildCommand
+        from kvstore.system.windows.commands import ForegroundGuard as ForegroundGuard
+        from kvstore.system.windows.sockets import ReadersInThread
+
+        Readers = AbstractEventLoop | ReadersInThread
+    else:
+        from kvstore.system.posix.child_command import ChildCommand as ChildCommand
+        from kvstore.system.posix.lock_guard import ForegroundGuard as ForegroundGuard
+
+        Readers = AbstractEventLoop
+
+IS_POSIX: Final = sys.platform != "win32"
+
+# Waiting
+LONGEST_WAIT_SECONDS: Final = calls.LONGEST_WAIT_SECONDS
+READABLE: Final = calls.READABLE
+has_poll = calls.has_poll
+new_poll = calls.new_poll
+readers_of = calls.readers_of
+has_ended = calls.has_ended
+socket_file_family = calls.socket_file_family
+event_class = calls.event_class
+acquire = calls.acquire
+
+# Files
+create_file = calls.create_file
+sync_file = calls.sync_file
+sync_folder = calls.sync_folder
+folder_lock = calls.folder_lock
+scratch_path = calls.scratch_path
+is_public = calls.is_public
+read_from_start = calls.read_from_start
+begins_as_path = calls.begins_as_path
+
+# This process
+host_name = calls.host_name
+after_fork = calls.after_fork
+bytes_of = calls.bytes_of
+text_of = calls.text_of
+has_rewriting_shell = calls.has_rewriting_shell
+prepare_output = calls.prepare_output
+is_terminal = calls.is_terminal
+is_null_device = calls.is_null_device
+is_broken_pipe = calls.is_broken_pipe
+take_typed_line = calls.take_typed_line
+
+# Commands that it starts
+MAX_VARIABLE_BYTES: Final = calls.MAX_VARIABLE_BYTES
+CODE_VARIABLES: Final = calls.CODE_VARIABLES
+leaving_signals = calls.leaving_signals
+suits_environment = calls.suits_environment
+environment_with = calls.environment_with
+find_program = calls.find_program
+startable = calls.startable
+
+
+def require_posix(what: str, remedy: str = "") -> None:
+    """Raises SystemUnsupported on Windows. Without a `remedy`, its advice is WSL or a container."""
+    if not IS_POSIX:
+        from kvstore.errors import SystemUnsupported
+
+        raise SystemUnsupported(what, remedy)
+
+
+def child_command(command: tuple[str, ...], environment: Mapping[Any, Any], **ending: Any) -> ChildCommand:
+    """Returns a command that runs during a `with` block, and ends with all its descendants."""
+    if sys.platform == "win32":
+        from kvstore.system.windows.commands import ChildCommand
+    else:
+        from kvstore.system.posix.child_command import ChildCommand
+    return ChildCommand(command, environment, **ending)
+
+
+def foreground_guard(*, is_command_only: bool) -> ForegroundGuard:
+    """Returns what runs a command while a lock is held, and ends it before another client may hold that."""
+    if sys.platform == "win32":
+        from kvstore.system.windows.commands import ForegroundGuard
+
+        return ForegroundGuard()
+    else:
+        from kvstore.system.posix.lock_guard import ForegroundGuard
+
+        return ForegroundGuard(is_command_only=is_command_only)
+
+
+def backup_files(usual: Files) -> Files:
+    """Returns the calls by which a backup is written or read. `usual` has those of POSIX."""
+    if sys.platform == "win32":
+        from kvstore.system.windows.backups import BackupFiles
+
+        return BackupFiles()
+    else:
+        return usual
