@@ -25,6 +25,20 @@ REPEAT_SECONDS: Final = 5.0  # a report is repeated after this time, because it 
 OUTVOTED: Final = "a majority of the voters has another state at this index"
 
 
+class Reports:
+    """Says when a node reports its fingerprints. Owned by a StateCheck."""
+
+    def __init__(self) -> None:
+        self._repeat_at = 0.0
+
+    def due(self, divergence: Divergence, now_seconds: float) -> StateReport | None:
+        if not divergence.has_news and now_seconds < self._repeat_at:
+            return None
+        self._repeat_at = now_seconds + REPEAT_SECONDS
+        pairs = divergence.report()
+        return StateReport(divergence.version, pairs) if pairs else None
+
+
 class StateCheck:
     """One per applier, which calls `tick` regularly, and `passed` at `next_check`.
 
@@ -46,7 +60,7 @@ class StateCheck:
         self.least_index: Index = 0  # before it, a machine with a disk of its own is ahead of the applier
         self._seen_index: Index = 0  # applied at the last tick
         self._marked_index: Index = 0  # where the log last stood still
-        self._repeat_at = 0.0
+        self._reports = Reports()
         self._suspects: frozenset[NodeId] = frozenset()  # the suspects that were logged
 
     @property
@@ -87,11 +101,7 @@ class StateCheck:
             self._marked_index = applied_index
             self._note(applied_index)
         self._seen_index = applied_index
-        if not self._divergence.has_news and now_seconds < self._repeat_at:
-            return None
-        self._repeat_at = now_seconds + REPEAT_SECONDS
-        pairs = self._divergence.report()
-        return StateReport(self._divergence.version, pairs) if pairs else None
+        return self._reports.due(self._divergence, now_seconds)
 
     def hear(self, node_id: NodeId, report: StateReport) -> None:
         """Take another node's report."""

@@ -42,6 +42,7 @@ sector of a written record is all zero, nor becomes so through one flipped bit.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -163,15 +164,18 @@ def read_payload(data: bytes, at: int, header: Header) -> bytes:
     return b"".join([stored[cut : cut + _STUFFING_BYTES] for cut in range(0, len(stored), step)])
 
 
-def possible_places(data: bytes, start: int, sequence: int) -> list[int]:
-    """Return the offsets from `start` on where the bytes claim to be a record header for that offset."""
+def _claims(data: bytes, start: int) -> Iterable[tuple[int, tuple[int, ...]]]:
+    """Return each aligned offset from `start` on, and the place that a header there would name."""
     first = start + -start % ALIGNMENT
     whole = len(data) - len(data) % ALIGNMENT
     if first >= whole:
         return []
-    claims = _PLACE.iter_unpack(memoryview(data)[first:whole])
-    places = range(first, whole, ALIGNMENT)
-    return [at for at, claim in zip(places, claims) if claim == (at, sequence, MARK)]
+    return zip(range(first, whole, ALIGNMENT), _PLACE.iter_unpack(memoryview(data)[first:whole]))
+
+
+def possible_places(data: bytes, start: int, sequence: int) -> list[int]:
+    """Return the offsets from `start` on where the bytes claim to be a record header for that offset."""
+    return [at for at, claim in _claims(data, start) if claim == (at, sequence, MARK)]
 
 
 def displaced_headers(data: bytes, start: int, sequence: int, seed: int) -> list[tuple[int, int]]:
@@ -180,13 +184,8 @@ def displaced_headers(data: bytes, start: int, sequence: int, seed: int) -> list
     Only records whose right offset is at or after `start` count. They show that a write reached the disk, but
     in the wrong place.
     """
-    first = start + -start % ALIGNMENT
-    whole = len(data) - len(data) % ALIGNMENT
-    if first >= whole:
-        return []
     found = []
-    claims = _PLACE.iter_unpack(memoryview(data)[first:whole])
-    for at, (offset, claimed, mark) in zip(range(first, whole, ALIGNMENT), claims):
+    for at, (offset, claimed, mark) in _claims(data, start):
         if mark != MARK or claimed != sequence or offset == at or offset < start:
             continue
         if read_header(data, at, seed) is not None:

@@ -13,8 +13,8 @@ from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import origin_of
 from kvstore.node.message_tags import make_codec
 from kvstore.node.node import LIMITS
+from kvstore.node.seeded.phase import Surroundings
 from kvstore.node.seeded.run_loop import RunLoop
-from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.wiring import build_system
 from raft.disk.data_directory import DataDirectory
 from raft.storage import StorageError, StorageFailed

@@ -16,6 +16,7 @@ import click
 
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import parse_address
+from kvstore.cli.serve.startup import log_format_option, log_level_option
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, ClusterMismatch
@@ -37,7 +38,6 @@ _DANGER_OF_LOGINS = (
 )
 _SILENCE_SECONDS = 2.0  # a warning is logged if no node answers for this long
 _FAREWELL_SECONDS = 0.2  # for watches to send their end, before their streams are closed
-_LOG_LEVELS = ["debug", "info", "warning", "error"]
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
@@ -68,15 +68,8 @@ def _inherited_socket(descriptor: str) -> socket.socket:
 @click.option("--tls-key", type=_FILE, help="The key of the certificate.")
 @click.option("--tls-client-ca", type=_FILE, help="Serve only clients with a certificate signed by this CA.")
 @click.option("--insecure", is_flag=True, help="Allow an address that other machines can reach.")
-@click.option(
-    "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
-)
-@click.option(
-    "--log-level",
-    type=click.Choice(_LOG_LEVELS),
-    default="info",
-    help="The lowest level to log.",
-)
+@log_format_option
+@log_level_option
 @click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
 @click.option("--door", type=_inherited_socket, hidden=True, help="For private connections to that node.")
 @click.pass_obj

@@ -16,6 +16,7 @@ import click
 
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import parse_address
+from kvstore.cli.serve.startup import log_format_option, log_level_option
 from kvstore.process.proxies import EXPECTED, parse_proxy
 
 if TYPE_CHECKING:
@@ -78,15 +79,8 @@ def _addresses(_: click.Context, __: click.Parameter, text: str) -> list[str]:
     help="Treat --listen as a loopback address: for a container whose port is published at 127.0.0.1 only. "
     "It is refused for an encrypted cluster.",
 )
-@click.option(
-    "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
-)
-@click.option(
-    "--log-level",
-    type=click.Choice(["debug", "info", "warning", "error"]),
-    default="info",
-    help="The lowest level to log.",
-)
+@log_format_option
+@log_level_option
 @click.option("--beside", metavar="NAME", hidden=True, help="Set by the node that runs this process.")
 @click.pass_context
 def http(ctx: click.Context, /, log_format: str, log_level: str, **flags: Any) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import socket
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from pathlib import Path
 import click
 
 from kvstore.http.optional_packages import remedy_if_missing
+from kvstore.process.ports import is_free
 from kvstore.protocol.admin import split_address
 from kvstore.protocol.endpoints import parse_endpoint
 from kvstore.system.durable_files import durable_file
@@ -160,7 +160,7 @@ class LocalCluster:
         """The first of its ports at which another program listens."""
         for offset in (0, _PEER_PORTS, _WATCH_PORTS):
             for port in range(self.first_port + offset, self.first_port + offset + self.size):
-                if not _is_free(port):
+                if not is_free(port):
                     return port
         return None
 
@@ -178,17 +178,7 @@ class LocalCluster:
 
 
 def _free_addresses(ports: Mapping[str, int]) -> dict[str, str]:
-    return {name: f"{_HOST}:{port}" for name, port in ports.items() if _is_free(port)}
-
-
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((_HOST, port))
-        except (OSError, OverflowError):  # a port plus 400 may exceed 65535
-            return False
-    return True
+    return {name: f"{_HOST}:{port}" for name, port in ports.items() if is_free(port)}
 
 
 def _read_layout(directory: Path) -> LocalCluster | None:

@@ -24,6 +24,16 @@ log = logging.getLogger("assent.processes")
 
 QUIET_OUTAGE_SECONDS = 5.0  # longer than an election, and than the stop of a whole cluster
 
+log_format_option = click.option(
+    "--log-format", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
+)
+log_level_option = click.option(
+    "--log-level",
+    type=click.Choice(["debug", "info", "warning", "error"]),
+    default="info",
+    help="The lowest level to log.",
+)
+
 
 def begin_log(server: str, beside: str | None, level: str, format_name: str) -> None:
     """`beside` is the node that runs this process, if one does."""

@@ -7,7 +7,7 @@ contender's key is no older than its claim, and a turn lasts as long as the key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -149,11 +149,8 @@ class Turns(WaitingRoom[_Contender]):
         self._end(waiter)
         self._replies.answer(waiter.frame, 0, 1, result)
 
-    def _woken(self) -> Collection[_Contender]:
+    def _woken(self) -> dict[_Contender, None]:
         return self._lines.woken
-
-    def _forget_woken(self) -> None:
-        self._lines.woken.clear()
 
     def _wake_all(self) -> None:
         self._lines.wake_all()

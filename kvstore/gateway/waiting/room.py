@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from math import ceil, inf
@@ -86,11 +86,8 @@ class WaitingRoom(ABC, Generic[_Waiter]):
         return (waiter.frame.caller for waiter in self._waiters)
 
     @abstractmethod
-    def _woken(self) -> Collection[_Waiter]:
-        """Returns the waiters that the watch hub has woken."""
-
-    @abstractmethod
-    def _forget_woken(self) -> None: ...
+    def _woken(self) -> list[_Waiter] | dict[_Waiter, None]:
+        """Returns the waiters that the watch hub has woken. The room empties this collection."""
 
     @abstractmethod
     def _wake_all(self) -> None: ...
@@ -116,7 +113,7 @@ class WaitingRoom(ABC, Generic[_Waiter]):
     def work(self, now: float) -> None:
         for waiter in self._woken():
             self._wake(waiter)
-        self._forget_woken()
+        self._woken().clear()
         if now >= self._next_deadline:
             self._time_out()
         for _ in range(self.most_reading - len(self._reading)):

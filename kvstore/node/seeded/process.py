@@ -14,10 +14,10 @@ from contextlib import closing
 from functools import partial
 
 from kvstore.node.config.settings import NodeSettings
+from kvstore.node.seeded.phase import Surroundings
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.seeded.seed_addresses import SeedAddresses
 from kvstore.node.seeded.successor_watch import SuccessorWatch
-from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.source_watch import Source
 from kvstore.process.child_python import FIRST_START_VARIABLE
 from raft.disk.data_directory import DataDirectory

@@ -8,20 +8,16 @@ successor's files. A mark on the data (`successor_mark.py`) never ends.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from typing import NamedTuple
 
 from actors import Address
-from kvstore.gateway.alarms.alarm_list import Alarms
 from kvstore.node.config.settings import NodeSettings
-from kvstore.node.node_without_cluster import WaitingActor
-from kvstore.node.seeded.directory import SeededDirectory, copies_aside
+from kvstore.node.seeded.directory import SeededDirectory
+from kvstore.node.seeded.phase import WARN_AGAIN_SECONDS, Phase, Surroundings
 from kvstore.node.seeded.successor_mark import way_back
-from kvstore.node.seeded.waiting import WARN_AGAIN_SECONDS, Surroundings
 from kvstore.protocol.admin import ALREADY_INITIALISED, Initialise, encode_change_refused
 from kvstore.protocol.remedies import AlarmCause
 from kvstore.seeds.hello import Hello, State
-from kvstore.seeds.neighbours import Neighbours
 
 log = logging.getLogger("assent.seeds")
 
@@ -34,7 +30,7 @@ class Replaced(NamedTuple):
     is_marked: bool  # otherwise only the archive says so
 
 
-class Superseded(WaitingActor):
+class Superseded(Phase):
     """Owned by the system that waits, which it stops when the data or the source's word changes."""
 
     def __init__(
@@ -45,15 +41,9 @@ class Superseded(WaitingActor):
         about: dict[str, object],
         replaced: Replaced,
     ) -> None:
-        super().__init__(settings, about)
-        self.stop: Callable[[], None] = lambda: None
-        self._home = directory
-        self._world = world
+        super().__init__(settings, directory, world, about)
         self._is_marked, cluster_id = replaced.is_marked, replaced.cluster_id
         self._own = Hello(settings.name, settings.advertised_peer, State.REPLACED, cluster_id, has_seeds=True)
-        self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
-        self._alarms = Alarms(world.unix_time)
-        self._tell_at = 0.0
         self._reason = _reason(settings, replaced)
 
     def on_start(self) -> None:
@@ -82,14 +72,6 @@ class Superseded(WaitingActor):
 
     def _initialise(self, request: Initialise) -> bytes:
         return encode_change_refused(self._reason, ALREADY_INITIALISED)
-
-    def _status(self) -> dict[str, object]:
-        return super()._status() | {
-            "has_seeds": True,
-            "waits_for": self._reason,
-            "aside": copies_aside(self._home.path),
-            "alarms": self._alarms.listed(),
-        }
 
     def _refusal(self) -> str:
         return self._reason

@@ -15,8 +15,8 @@ from actors.memory_transport import MemoryFrame
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import origin_of
 from kvstore.node.message_tags import make_codec
+from kvstore.node.seeded.phase import Surroundings
 from kvstore.node.seeded.run_loop import RunLoop
-from kvstore.node.seeded.waiting import Surroundings
 from raft.disk.data_directory import DataDirectory
 from raft.disk.held_directory import hold
 from raft.storage import DirectoryChanged, StorageError, StorageFailed

@@ -18,9 +18,9 @@ from kvstore.node.message_tags import make_codec
 from kvstore.node.node import LIMITS
 from kvstore.node.seeded import successor_watch
 from kvstore.node.seeded.directory import SeededDirectory
+from kvstore.node.seeded.phase import Surroundings
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.seeded.successor_mark import refuse_marked
-from kvstore.node.seeded.waiting import Surroundings
 from kvstore.node.source_watch import End, Source
 from kvstore.protocol.admin import join_address
 from kvstore.protocol.member_notes import Note, with_note
