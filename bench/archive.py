@@ -1,4 +1,4 @@
-"""A continuous backup under load, and its restore: `python -m bench.archive --changes 100000 1000000`.
+"""An archive under load, and its restore: `python -m bench.archive --changes 100000 1000000`.
 
 Three encrypted nodes take puts on 10 000 keys, first as fast as they can. Then they take half as many in each
 second, while the archiver writes to a directory. At each number of changes, the archive is restored by the

@@ -143,9 +143,9 @@ class Assembly:
         config = replace(settings.raft, incarnation=plan.rng.getrandbits(31))
         recovered, journal = self._load()
         right = directory.right if directory else Right.BY_NAME
-        # A node that once joined a cluster must not bootstrap a new cluster alone.
+        # A node that once joined a cluster must not found a new cluster alone.
         joins = plan.joins or (right is Right.JOINED and len(plan.members) == 1)
-        # Only a node that bootstraps writes these addresses to the log, so only it needs its peers' addresses
+        # Only a node that founds writes these addresses to the log, so only it needs its peers' addresses
         # to resolve a wildcard.
         peers = () if joins or recovered.last_index else plan.members.values()
         members = {node_id: without_wildcard(endpoint, peers) for node_id, endpoint in plan.members.items()}

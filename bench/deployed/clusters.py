@@ -52,7 +52,7 @@ class Cluster:
         with (self.directory / f"n{number}.log").open("w") as log:
             started = self.hosts[number - 1].running(
                 command,
-                # Unlike `assent cluster init`, this also bootstraps the releases that are compared.
+                # Unlike `assent cluster init`, this also founds the releases that are compared.
                 env=os.environ | {"ASSENT_NO_FOUNDING": "false"},
                 cwd=self.directory,
                 stdin=subprocess.DEVNULL,

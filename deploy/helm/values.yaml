@@ -98,7 +98,7 @@ web:
 # The rights are read, write, readPrefix, writePrefix, operate and admin. With password, the secret has one, too.
 users: {}
 
-# The continuous backup. If all volumes are lost, the nodes begin with its newest state.
+# The archive. If all volumes are lost, the nodes begin with its newest state.
 archive:
   address: ""  # s3://BUCKET/PATH
   secret: ""  # has variables for the archiver and the nodes, such as AWS_ACCESS_KEY_ID

@@ -62,7 +62,7 @@ class Mark(NamedTuple):
 
 class Base(NamedTuple):
     log_index: int
-    mark: Mark  # its revision, and when it was taken. Version 0.3 wrote the history's time if that was later
+    mark: Mark  # its revision, and when it was taken. Release 0.3 wrote the history's time if that was later
 
     @property
     def name(self) -> str:

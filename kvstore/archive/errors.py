@@ -30,13 +30,13 @@ class NothingSaved(AssentError):
 
 
 class WrongArchive(AssentError):
-    """This is no archive, that of another cluster, or that of a later version."""
+    """This is no archive, that of another cluster, or that of a later release."""
 
     __slots__ = ()
 
 
 class LaterArchive(WrongArchive):
-    """A later version has written the archive, and may keep its newest files elsewhere."""
+    """A later release has written the archive, and may keep its newest files elsewhere."""
 
     __slots__ = ()
 

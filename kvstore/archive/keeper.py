@@ -92,7 +92,7 @@ class Keeper:
             self._unchecked = None
         catalog = read_catalog(self._storage)
         empty = [base.name for base in catalog.bases if not catalog.sizes[base.name]]
-        for name in empty:  # version 0.3 stored such objects on macOS
+        for name in empty:  # release 0.3 stored such objects on macOS
             self._warn(f"{name} in {self._storage.address} is empty, so it is deleted")
             self._storage.delete(name)
         catalog = read_catalog(self._storage) if empty else catalog

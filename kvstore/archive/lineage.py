@@ -1,6 +1,6 @@
 """The clusters that have written to one address, one after the other. Reads, and changes nothing.
 
-    archive.json, base-…, changes-…   the first cluster, as in version 0.3
+    archive.json, base-…, changes-…   the first cluster, as in release 0.3
     CLUSTER-ID/                       each restored cluster, with the same kinds of files
     newest                            the id of the last of those that has saved a base
 
@@ -122,7 +122,7 @@ class Lineage:
                     f"the cluster {part.cluster_id} still served after {based[-1].cluster_id} had replaced "
                     f"it. If the second one is right, delete {part.storage.address}/{OUTLIVED_NAME}. If not, "
                     f"delete {based[-1].storage.address} and {address}/{NEWEST_NAME}. If programs have used "
-                    "the second one, go back to the first only with `assent cluster recover`, which raises "
+                    "the second one, go back to the first only with `assent cluster recover`, which bumps "
                     "the revision"
                 )
             if part.folder and part.catalog.bases and part.folder not in replaced:

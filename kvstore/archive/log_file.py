@@ -27,7 +27,7 @@ from raft.core.entries import CorruptEntries, EntryBatch
 
 FORMAT_VERSION: Final = 1
 MAX_BATCH_BYTES: Final = 16 << 20  # far more than a node sends
-LATER_VERSION: Final = "was written for a later version of Assent: use that version"
+LATER_RELEASE: Final = "was written for a later release of Assent: use that release"
 _MAGIC: Final = b"ASSENT\x1aC"
 _HEADER: Final = struct.Struct("<8sII16sQQ")
 _NUMBER: Final = struct.Struct("<I")
@@ -67,7 +67,7 @@ def decode_log_file(log_file: LogFile, data: bytes) -> Content:
         raise damaged(log_file, "its checksum is wrong")
     _, version, rules, cluster_id, first_index, last_index = _HEADER.unpack_from(data)
     if version != FORMAT_VERSION:
-        raise WrongArchive(f"{log_file.name} {LATER_VERSION}")
+        raise WrongArchive(f"{log_file.name} {LATER_RELEASE}")
     if (first_index, last_index) != (log_file.first_index, log_file.last_index):
         raise damaged(log_file, f"it has the entries {first_index} to {last_index}")
     blocks, offset = [], _HEADER.size

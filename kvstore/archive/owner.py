@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from kvstore.archive.errors import FileMissing, LaterArchive, WrongArchive
-from kvstore.archive.log_file import LATER_VERSION
+from kvstore.archive.log_file import LATER_RELEASE
 from kvstore.archive.storage import Storage, not_kept
 from kvstore.backup.encryption import check_key
 
@@ -69,7 +69,7 @@ def read_record(storage: Storage) -> Record | None:
         fields = None
     match fields:
         case {"format": int(version)} if version > FORMAT_VERSION:
-            raise LaterArchive(f"{storage.address} {LATER_VERSION}")
+            raise LaterArchive(f"{storage.address} {LATER_RELEASE}")
         case {"format": 1, "cluster_id": str(cluster_id), "origin": int(origin)}:
             check_key(storage.address, "", storage.key_id)
             return Record(Owner(cluster_id, origin), 0, _replaced_in(fields))

@@ -51,7 +51,7 @@ def read_policy(storage: Storage) -> Policy:
     except (DamagedArchive, ValueError, LookupError, TypeError, RecursionError):
         pass
     raise DamagedArchive(
-        f"{storage.address}/{POLICY_NAME} is damaged, or of a later version. Delete it, and give the "
+        f"{storage.address}/{POLICY_NAME} is damaged, or of a later release. Delete it, and give the "
         "archiver its options for what to keep again"
     )
 

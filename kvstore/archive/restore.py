@@ -244,7 +244,7 @@ def restore_moment(
     """As restore_node() does for a file. The same moment gives the same cluster id."""
     machine = rebuilt.machine
     if not keep_revisions:
-        machine.await_raise([*replaced, rebuilt.owner])
+        machine.await_bump([*replaced, rebuilt.owner])
     meta, content = snapshot_of(rebuilt, b"")
     header = SnapshotHeader(rebuilt.cluster_id, CHUNK_BYTES, meta)
     return write_node(

@@ -156,7 +156,7 @@ def _read_header(file: IO[bytes], key: EncryptionKey, label: str | None) -> byte
         raise Undecryptable("it was cut within its header")
     _, version, key_id, label_bytes = _HEADER.unpack(fixed)
     if version != FORMAT_VERSION:
-        raise Undecryptable(f"its encryption has the format {version}, which may be that of a later version")
+        raise Undecryptable(f"its encryption has the format {version}, which may be that of a later release")
     if key_id.hex() != key.id:
         raise Undecryptable(f"it is encrypted with the key {key_id.hex()}, not with {key.id}")
     rest = file.read(label_bytes + _STREAM_HEADER_BYTES)

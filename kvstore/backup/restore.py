@@ -76,7 +76,7 @@ def restore_node(
             # Only from cluster version 4 on does a state record the cluster that it replaces. The time is a
             # constant, because all members must write the same bytes.
             machine.adopt_version_4(1)
-        machine.await_raise([(header.cluster_id, machine.origin)])
+        machine.await_bump([(header.cluster_id, machine.origin)])
     if header.cluster_id == ETCD:
         # Computing the content's checksum would take a quarter more time. The fingerprint serves as well to
         # derive the cluster id.

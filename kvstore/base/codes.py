@@ -290,9 +290,9 @@ MAX_RANGE_REPLY_BYTES: Final = 4 << 20  # a longer answer is cut here, with `mor
 MAX_PREVIOUS_BYTES: Final = 4 << 20  # previous records in the events of one revision
 MAX_CHANGE_REPLY_BYTES: Final = 2 << 20  # keys and values in the result of a write, which is remembered
 MAX_DELETE_KEYS: Final = 20_000  # of one delete, because nothing can interrupt it
-MIN_BUMP: Final = 1_000_000  # of a restored revision. A proxy tells old waiters for a lock by such a leap
+MIN_BUMP: Final = 1_000_000  # of a restored revision. A proxy tells old contenders for a lock by such a leap
 MAX_BUMP: Final = 1 << 52
-MAX_RAISED_KEYS: Final = 20_000  # in a store whose revision is raised, because all are copied in one step
+MAX_BUMPED_KEYS: Final = 20_000  # in a store whose revision is bumped, because all are copied in one step
 # In each list. Nested transactions share what the longest list of their parent leaves.
 MAX_TXN_OPERATIONS: Final = 128
 MAX_TXN_DEPTH: Final = 8  # nested transactions, including the outermost

@@ -1,7 +1,7 @@
 """The encoded records of large lists that clients repeat, so that only changed values travel again.
 
 A repeated list is still read from the cluster, with the caller's rights, but without the values. A key and
-its mod_revision name one value for ever. So a kept record cannot be stale: it is found by these, or not at
+its mod_revision name one value forever. So a kept record cannot be stale: it is found by these, or not at
 all.
 """
 

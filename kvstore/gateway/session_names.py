@@ -1,4 +1,4 @@
-"""Tells the state machine what a client without a user calls itself, so that its writes have an author.
+"""Tells the state machine the unverified name of a client without a user, so that its writes have an author.
 
 Knows callers, and the first bytes of a write. The name goes into the log once for each session and leader.
 """

@@ -145,7 +145,7 @@ def _ignored_users(cluster: SeenCluster) -> Iterator[CheckResult]:
 def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
     """Reports a split brain: several leaders under one cluster id.
 
-    A leader of an earlier term is harmless if its cluster was created by the same bootstrap (`founding`). It
+    A leader of an earlier term is harmless if its cluster was created by the same founding. It
     commits nothing, and steps down.
     """
     leaders = [each for each in cluster.statuses if each.role == "leader" and each.founding is not None]
@@ -475,7 +475,7 @@ def _advice(name: str, subject: str, revision: int = 0) -> str:
 def _remedy(alarm: ToldAlarm, cluster: SeenCluster, absent: Mapping[str, Absence]) -> tuple[str, str]:
     """Returns an alarm's severity and remedy."""
     if alarm.name not in REMEDIES:
-        return WARNING, "This alarm is of a later version. See its docs/operations.md."
+        return WARNING, "This alarm is of a later release. See its docs/operations.md."
     result = ERROR if REMEDIES[alarm.name].level == "bad" else WARNING
     if alarm.name in ("member_silent", "no_leader", "fenced") and alarm.subject in absent:
         return result, absent[alarm.subject].remedy

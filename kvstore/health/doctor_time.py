@@ -94,7 +94,7 @@ def archives(cluster: SeenCluster) -> Iterator[CheckResult]:
         if lags := [status.archive_lag_ms for status in cluster.statuses if status.archive_lag_ms]:
             yield _lag("", min(lags))
         elif any(status.members for status in cluster.statuses):
-            yield CheckResult(OK, "archive", "no continuous backup is expected")
+            yield CheckResult(OK, "archive", "no archive is expected")
     keys: dict[str, str] = {}
     for status in sorted(cluster.statuses, key=lambda status: -status.archive_lag_ms):  # the latest news last
         keys.update(status.archive_keys)
@@ -111,7 +111,7 @@ def archives(cluster: SeenCluster) -> Iterator[CheckResult]:
 
 
 def _missed(name: str) -> CheckResult:
-    found = "this cluster was restored from one with a continuous backup, and has none of its own yet"
+    found = "this cluster was restored from one with an archive, and has none of its own yet"
     if name:
         found = f"{name}: this cluster was restored from one with this archive, and has not written it yet"
     forget = f"assent snapshot forget {name}".strip()
@@ -122,11 +122,11 @@ def _missed(name: str) -> CheckResult:
 def _lag(name: str, lag_ms: int) -> CheckResult:
     which = f"{name}: " if name else ""
     if not lag_ms:
-        found = "a continuous backup is expected, and none has asked these nodes since they started"
+        found = "an archive is expected, and none has asked these nodes since they started"
     elif lag_ms > 1000 * MAX_ARCHIVE_LAG_SECONDS:
-        found = f"the continuous backup is {_roughly(lag_ms / 1000)} behind"
+        found = f"the archive is {_roughly(lag_ms / 1000)} behind"
     else:
-        return CheckResult(OK, "archive", f"{which}the continuous backup is {lag_ms / 1000:.1f} s behind")
+        return CheckResult(OK, "archive", f"{which}the archive is {lag_ms / 1000:.1f} s behind")
     return CheckResult(WARNING, "archive", which + found, _READ_ARCHIVER + _IF_ENDED)
 
 

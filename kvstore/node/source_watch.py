@@ -119,7 +119,7 @@ def fault_of(source: Source, known: Known) -> str:
             f"has gone on with the cluster {successor}, which was restored in the place of this one. If that "
             f"is a trial copy, delete its folder {successor} and the file newest there. Without such a "
             "folder, the whole archive is the copy's, so let the setting name another. If programs have "
-            "used it, stop this cluster, or go on with `assent cluster recover`, which raises the revision"
+            "used it, stop this cluster, or go on with `assent cluster recover`, which bumps the revision"
         )
     writers = [each.cluster_id for each in source.clusters]
     if writers and not {known.cluster_id, *known.replaced}.intersection(writers):

@@ -1,6 +1,6 @@
 """Salted scrypt hashes of passwords, and the threads that compute them, which takes time and memory.
 
-A hash records its parameters. So later versions can raise the cost of new hashes and still check old ones.
+A hash records its parameters. So later releases can raise the cost of new hashes and still check old ones.
 A user that comes from a snapshot of etcd has a hash of bcrypt, until its first login.
 """
 
@@ -70,7 +70,7 @@ def is_right(password: str, stored: bytes) -> bool:
         return _is_right_by_bcrypt(password, stored)
     kind, *fields = (stored or _OF_NOBODY).decode("ascii", "replace").split(":")
     if kind != _KIND or len(fields) != 5:
-        return False  # a later version has made it
+        return False  # a later release has made it
     n, r, p = map(int, fields[:3])
     salt, expected = map(b64decode, fields[3:])
     return hmac.compare_digest(_scrypt(password, salt, n, r, p), expected) and bool(stored)

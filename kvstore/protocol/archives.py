@@ -1,4 +1,4 @@
-"""The continuous backups that a cluster expects: what their notes tell, and their rows in a status."""
+"""The archives that a cluster expects: what their notes tell, and their rows in a status."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SILENT_SECONDS: Final = 20.0  # a cluster whose heartbeat in an archive stands s
 
 
 class ExpectedArchive(NamedTuple):
-    """A continuous backup that the cluster expects. The ages are as of the status."""
+    """An archive that the cluster expects. The ages are as of the status."""
 
     name: str  # empty if the user may not operate, or for the only archive of a lost cluster
     base_every_ms: int

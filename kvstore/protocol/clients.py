@@ -186,7 +186,7 @@ def _rows(kind: type[Row], items: object) -> list[Row]:
 
 
 def _row(kind: type[Row], item: object) -> Row:
-    """Ignores further fields, which a later version may have."""
+    """Ignores further fields, which a later release may have."""
     types = _TYPES[kind]
     fields: Sequence[Any] = item[: len(types)] if type(item) is list else ()
     if len(fields) != len(types) or not all(map(_is_of, fields, types)):

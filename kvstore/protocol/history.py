@@ -47,7 +47,7 @@ class Author(NamedTuple):
     def is_called(self, name: str) -> bool:
         """Whether `name` matches this author.
 
-        One word of the client's name is enough, since the command line calls itself "assent del by alice".
+        One word of the client's name is enough, since the command line has the name "assent del by alice".
         """
         # The history shows expiries under this name. A user with the same name can be found as USER/KEY.
         if name == "lease expired":

@@ -86,6 +86,6 @@ def expire_body(time_ms: int, leases: Sequence[int]) -> bytes:
     return INTERNAL_BYTE + _pack((LEASE_EXPIRE, time_ms, *leases))
 
 
-def raise_restored_body(revision: int) -> bytes:
-    """Raises the revision of a restored store, and with it the ids of new leases and sessions."""
+def bump_restored_body(revision: int) -> bytes:
+    """Bumps the revision of a restored store, and with it the ids of new leases and sessions."""
     return INTERNAL_BYTE + _pack((RAISE_RESTORED, revision))

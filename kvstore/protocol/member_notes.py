@@ -2,7 +2,7 @@
 
 So a note is committed together with the change that it is about, and a restore keeps no earlier one.
 An address with a note looks like "tcp://10.0.0.2:7101#note:voters=3,founder=1#0123456789abcdef". Notes are
-written only once every member knows them. Fields that a later version adds are ignored.
+written only once every member knows them. Fields that a later release adds are ignored.
 """
 
 from __future__ import annotations

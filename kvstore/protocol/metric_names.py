@@ -69,7 +69,7 @@ SERIES: Final = (
     Series(
         "archive_lag_milliseconds", "gauge", "Lag of the archive most behind; 0: one has not asked this node"
     ),
-    Series("archives_expected", "gauge", "Continuous backups that the cluster expects"),
+    Series("archives_expected", "gauge", "Archives that the cluster expects"),
     Series(
         "archive_base_age_milliseconds", "gauge", "Age of the newest base, in the archive that is most late"
     ),

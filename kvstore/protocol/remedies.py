@@ -68,7 +68,7 @@ REMEDIES: Final = {
     ),
     "displaced": Remedy(
         "bad",
-        "{subject} has bootstrapped a second cluster",
+        "{subject} has founded a second cluster",
         "Check that the right disk is mounted. If that is lost, run this at the other "
         "members, and {subject} moves its present data to the folder `aside`:",
         "assent member replace {subject}",
@@ -219,7 +219,7 @@ REMEDIES: Final = {
     ),
     "founders_few": Remedy(
         "warning",
-        "The founders of {subject} could bootstrap a second cluster",
+        "The founders of {subject} could found a second cluster",
         "If {subject} has ASSENT_NO_FOUNDING=false and no --restore-from, remove that setting. If it has "
         "--cluster on loopback, give it --join and the client endpoints of the other members instead. "
         "Otherwise name more than half of the voters in --founders, or in --seeds if you give no --founders, "

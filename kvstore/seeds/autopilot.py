@@ -31,7 +31,7 @@ class ClusterView(NamedTuple):
     overdue: Set[str]  # members that have not answered for --spare-after-seconds
     unix_seconds: int
     hold: Hold | None = None  # why this leader makes no repairs; None if it does
-    founders: tuple[str, ...] = ()  # the cluster's initial members, as the leader's --founders names them
+    founders: tuple[str, ...] = ()  # the cluster's founders, as the leader's --founders names them
     # The nodes that are preferred as voters: `founders`, or without those the nodes that answer at the
     # leader's --seeds.
     seeds: Set[str] = frozenset()
@@ -273,7 +273,7 @@ def _votes(view: ClusterView, notes: Mapping[str, Note]) -> Iterator[Step]:
             elif name in lost:
                 changed[name] = note._replace(auto=1, lent=name in unfit)
             if len(now.voters) > wanted and view.seeds and name not in voters | view.seeds | unfit:
-                # Initial members are preferred as voters. Unmark this one, or it would replace a seed node.
+                # Founders are preferred as voters. Unmark this one, or it would replace a seed node.
                 changed[name] = changed[name]._replace(founder=0)
         detail = f"promoted={','.join(gained) or 'none'} demoted={','.join(lost) or 'none'}"
         yield Step("votes_moved", detail, _change(now, changed, voters=voters))

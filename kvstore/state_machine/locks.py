@@ -29,7 +29,7 @@ from kvstore.state_machine.recipes.jobs import FreeJobs, delayed_jobs
 from kvstore.store.store import Store
 from kvstore.watch.locks import Line, Lines
 
-_DELAYED_JOBS: Final = 32  # a waiter further back is woken when those before it leave
+_DELAYED_JOBS: Final = 32  # a contender further back is woken when those before it leave
 TOO_LONG: Final = error_result(TOO_LARGE, f"the lock has more than {MAX_LINE_KEYS} contenders")
 
 

@@ -1,11 +1,11 @@
 """How a restored store goes on counting: above all that the lost cluster can have given out.
 
 A backup does not tell how far the lost cluster got after it, nor how far another restore of the same file
-got. So a restored store serves nobody until its first leader has raised the revision to the time, in ticks of
+got. So a restored store serves nobody until its first leader has bumped the revision to the time, in ticks of
 ten microseconds since 2025. That is above all earlier revisions, because no cluster makes a revision in each
 tick for long. Ids of leases and sessions go on from there, too.
 
-Ticks have at most 14 digits until 2056, and Lua's JSON writes no more. Releases 0.3 and 0.4 raised to
+Ticks have at most 14 digits until 2056, and Lua's JSON writes no more. Releases 0.3 and 0.4 bumped to
 microseconds since 1970, which have 16 digits. A store that is so high goes on in that unit.
 
 Pure: may know the store and the protocol. The time is passed in.
@@ -27,14 +27,14 @@ ABOVE_TICKS: Final = 10**14
 # A later time, after the year 2112, is taken for a wrong clock. This leaves as many revisions again below
 # 2**53, up to which readers of JSON are exact.
 LATEST_MICROSECONDS: Final = 1 << 52
-BLIND_RAISE: Final = 1 << 32  # without a usable clock: a day of 50 000 writes a second
+BLIND_BUMP: Final = 1 << 32  # without a usable clock: a day of 50 000 writes a second
 ETCD_BUMP: Final = 1_000_000_000  # as etcd advises for its own restore. It leaves room below 2**31
 
 
 class Numbering(NamedTuple):
     """A part of the replicated state. The default is that of a store that was never restored."""
 
-    awaits_raise: bool = False  # the store is restored, and carries out no other command before the raise
+    awaits_bump: bool = False  # the store is restored, and carries out no other command before the bump
     id_offset: int = 0  # the id of a lease or session is the log position of its command, plus this
 
 
@@ -55,10 +55,10 @@ def revision_by_clock(microseconds: int, highest: int) -> int | None:
 def estimated_revision(microseconds: int, highest: int) -> int:
     """A wrong clock still runs, so a second restore of this file gets a higher revision than the first."""
     since = microseconds - EPOCH_MICROSECONDS if microseconds > EPOCH_MICROSECONDS else microseconds
-    return highest + BLIND_RAISE + min(max(since, 0), 2 * LATEST_MICROSECONDS) // 1000
+    return highest + BLIND_BUMP + min(max(since, 0), 2 * LATEST_MICROSECONDS) // 1000
 
 
-def raise_store(store: Store, revision: int, kept: Kept, *, follows_etcd: bool = False) -> Store:
+def bump_store(store: Store, revision: int, kept: Kept, *, follows_etcd: bool = False) -> Store:
     """Returns a store with the records of `store` and no history, at `revision` or a little above.
 
     The token of a lock is the revision at which its holder's key was created. A contender that outlived the
@@ -66,14 +66,14 @@ def raise_store(store: Store, revision: int, kept: Kept, *, follows_etcd: bool =
     Those of a snapshot of etcd stay as they are, as in etcd's own restore: its clients know by that revision
     whether they hold a lock, and whom they wait for.
     """
-    store = store.raised(revision)
+    store = store.bumped(revision)
     if follows_etcd:
         return store
     leased = ((key, lease) for lease in store.leases() for key in store.leased_keys(lease))
     keys = [key for key, lease in leased if queue_of(key, lease) is not None]
     if not keys:
         return store
-    waiters = sorted(store.delete_keys(sorted(keys)), key=itemgetter(CREATE_REVISION, KEY))
-    store.put_all((key, value, lease) for key, value, _, _, _, lease in waiters)
+    contenders = sorted(store.delete_keys(sorted(keys)), key=itemgetter(CREATE_REVISION, KEY))
+    store.put_all((key, value, lease) for key, value, _, _, _, lease in contenders)
     kept.feed(store.take_changes(), store.record_before)
-    return store.raised(store.revision + 1)  # no watcher is to see that as a release of the locks
+    return store.bumped(store.revision + 1)  # no watcher is to see that as a release of the locks

@@ -81,7 +81,7 @@ class StoreRestorer:
         unknown = [lease for lease in store.leases() if lease not in self._leases]
         if unknown:
             raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
-        numbering = Numbering(bool(header.awaits_raise), header.id_offset)
+        numbering = Numbering(bool(header.awaits_bump), header.id_offset)
         parts = store, self._users, self._sessions, self._leases, self._history
         state = State(*parts, header.applied_index, numbering, max(version, header.rules))
         checks = [(state.common_fingerprint(), header.fingerprint)]

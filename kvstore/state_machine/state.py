@@ -80,7 +80,7 @@ class State:
 def fingerprint_of(
     index: int, store: int, sessions: Sessions, leases: Leases, users: Users, *newer: object
 ) -> int:
-    """`store` is the store's own fingerprint, and `newer` are the parts that version 0.2 does not know."""
+    """`store` is the store's own fingerprint, and `newer` are the parts that release 0.2 does not know."""
     parts: list[object] = [index, store, sessions.fingerprint]
     if leases.were_used or users.revision:
         parts.append(leases.fingerprint)

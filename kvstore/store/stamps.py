@@ -79,7 +79,7 @@ class Epoch(NamedTuple):
 
 
 class Stamps:
-    """Owned by one state machine. It outlives the store, which a raise of the revision replaces."""
+    """Owned by one state machine. It outlives the store, which a bump of the revision replaces."""
 
     def __init__(self, began_revision: int = 0, began_ms: int = 0) -> None:
         self.began_revision = began_revision  # the last one without a stamp; 0: nothing is recorded yet

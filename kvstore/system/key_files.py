@@ -203,7 +203,7 @@ def read_encryption_key(path: Place) -> bytes:
     if table.get("kind") != _ENCRYPTION or type(table.get("version")) is not int:
         raise KeyFileUnusable(path, f"is no encryption key for backups, or is damaged. {_REMEDY}")
     if table["version"] > VERSION:
-        raise KeyFileUnusable(path, "is of a later version of Assent. Install that version here, too")
+        raise KeyFileUnusable(path, "is of a later release of Assent. Install that release here, too")
     if (secret := key_of(table.get("secret"))) is None:
         raise _damaged(path, "its secret is no key")
     return secret
@@ -248,7 +248,7 @@ def _parse(path: Place, data: bytes) -> ClusterKeys | ClientKeys:
     if not isinstance(kind, str) or kind not in _FIELDS or type(version) is not int:
         raise KeyFileUnusable(path, f"is no key file, or is damaged. {_REMEDY}")
     if version > VERSION:
-        raise KeyFileUnusable(path, "is of a later version of Assent. Install that version here, too")
+        raise KeyFileUnusable(path, "is of a later release of Assent. Install that release here, too")
     if not table.keys() <= {*_FIELDS[kind]}:
         raise _damaged(path, f"it may have no other fields than {', '.join(_FIELDS[kind])}")
     endpoints = _endpoints(path, table.get("endpoints", []))

@@ -128,7 +128,7 @@ class Blank:
                 self._doubted.add(sender)  # until it campaigns with an empty log
         if message == QUESTION:
             if self.waits and self._core.storages.right is not Right.JOINED:
-                # It may be a first member that was not told so. The others would wait for it for ever.
+                # It may be a first member that was not told so. The others would wait for it forever.
                 self._core.send(sender, PreVoteResponse(0, True))
             return self.waits
         if isinstance(message, _ELECTION):

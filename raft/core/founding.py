@@ -1,12 +1,12 @@
 """Which cluster a log belongs to. Each committed founding makes another one, also from the same members.
 
 A log is *open* until it has a founding: it is empty, or has only the snapshot of a restore. The first leader
-appends a configuration with the founders' storage ids and a mark of its own, and takes no command before that
+appends a configuration with the founders' storage ids and a founding id, and takes no command before that
 is committed. A node is *bound* once it knows of that commit. Until then its log has nothing of value, and it
-gives the founding up for another leader's. Bound nodes with different marks ignore each other.
+gives the founding up for another leader's. Bound nodes with different founding ids ignore each other.
 
-The mark is empty if an earlier release has founded the cluster, or if the founders had agreed on their ids
-beforehand, as nodes with seeds do. May know the core and its messages.
+The founding id is empty if an earlier release has founded the cluster, or if the founders had agreed on their
+ids beforehand, as nodes with seeds do. May know the core and its messages.
 """
 
 from __future__ import annotations
@@ -70,11 +70,11 @@ class Founding:
     def label(self) -> Label:
         """What this node says of itself, without the receiver's id."""
         core = self._core
-        mark = None if self.is_open else core.configuration.founding
+        founding_id = None if self.is_open else core.configuration.founding
         right = core.storages.right
         may_found = core.blank is not None and right is Right.NEW
         endpoint = core.configuration.addresses.get(core.node_id, "") if may_found else ""
-        return Label(mark, self.is_bound, right is Right.BY_NAME, self.is_displaced, endpoint=endpoint)
+        return Label(founding_id, self.is_bound, right is Right.BY_NAME, self.is_displaced, endpoint=endpoint)
 
     # -- the founding ----------------------------------------------------------------------------------
 
@@ -87,8 +87,8 @@ class Founding:
         if not (ids and storages.records) or storages.is_named_in(first):
             return first.founded("")
         # Storage ids are random, and a directory leads a term only once.
-        mark = sha256(repr((core.node_id, core.term, ids)).encode()).hexdigest()[:16]
-        return storages.recorded(first, ids).founded(mark)
+        founding_id = sha256(repr((core.node_id, core.term, ids)).encode()).hexdigest()[:16]
+        return storages.recorded(first, ids).founded(founding_id)
 
     def note_first(self, index: Index, first: Configuration) -> None:
         """A leader of an earlier release founds without ids. Its voters then count by name."""

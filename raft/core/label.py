@@ -16,7 +16,7 @@ _ENDPOINT = re.compile(r"(?!inproc:)[a-z]{1,10}://[ -+\--~]{1,190}")
 
 
 class Label(NamedTuple):
-    founding: str | None = None  # the mark of the founding in the sender's log; None: there is none yet
+    founding: str | None = None  # the founding id in the sender's log; None: there is none yet
     is_bound: bool = False  # that founding is committed, so the sender never leaves it
     is_by_name: bool = False  # an earlier release has left its directory
     is_displaced: bool = False  # it has founded a cluster in error, and asks for its place in the receiver's
@@ -38,8 +38,8 @@ def decode_label(text: str) -> Label | None:
     found = _FORM.fullmatch(text)
     if found is None:
         return Label()
-    mark, flags, receiver_id, endpoint = found.groups("")
-    founding = None if mark == "-" else mark
+    founding_id, flags, receiver_id, endpoint = found.groups("")
+    founding = None if founding_id == "-" else founding_id
     is_bound = "b" in flags and founding is not None
     endpoint = endpoint if _ENDPOINT.fullmatch(endpoint) else ""
     return Label(founding, is_bound, "n" in flags, "d" in flags, int(receiver_id, 16), endpoint, "r" in flags)

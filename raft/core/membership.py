@@ -180,7 +180,7 @@ class Configuration:
         )
 
     def founded(self, founding: str) -> Configuration:
-        """The same, with this mark of a founding, or with none."""
+        """The same, with this founding id, or with none."""
         marks = _without(self.marks, {_FOUNDING}) | ({f"{_FOUNDING}:{founding}"} if founding else set())
         return self._with(self.addresses, marks)
 

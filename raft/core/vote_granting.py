@@ -74,7 +74,7 @@ def may_vote(core: Core, request: RequestPreVote | RequestVote, label: Label | N
     if core.founding.is_open and storages.records and storages.own_id:
         is_named = storages.is_named_voter or storages.is_named_in(core.configuration)
         if not is_named and request.last_index > core.last_index:
-            # Without a recorded storage id, an initial member votes only while the cluster is being created,
+            # Without a recorded storage id, a founder votes only while the cluster is being created,
             # and not for a candidate that has a longer log.
             return False
     return core.is_same_member(core.configuration)

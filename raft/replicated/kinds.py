@@ -83,7 +83,7 @@ def _zone_key(zone: ZoneInfo) -> list[str]:
 
 
 def fixed_zone(value: object) -> timezone | None:
-    """Returns the `timezone` that stands for a time zone of any class, if that has one offset for ever."""
+    """Returns the `timezone` that stands for a time zone of any class, if that has one offset forever."""
     if isinstance(value, tzinfo):
         with suppress(Exception):
             offset = value.utcoffset(None)

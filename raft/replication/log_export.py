@@ -1,4 +1,4 @@
-"""Committed entries that clients read, such as for a continuous backup.
+"""Committed entries that clients read, such as for an archive.
 
 A *reader* says up to which index it has saved the log, and how old that copy is. The node then keeps the
 later entries, within the bounds that hold for a peer that catches up. Nothing here is replicated or durable:

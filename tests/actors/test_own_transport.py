@@ -13,7 +13,7 @@ MEMBERS_IN_0_1 = """
 
 
 class OwnTransport:
-    """Has what version 0.1 asked of a transport, and nothing else."""
+    """Has what release 0.1 asked of a transport, and nothing else."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport

@@ -91,7 +91,7 @@ def test_what_is_posted_during_a_slow_turn_is_received_without_a_wait(world: Wor
 
 
 def test_who_posts_behind_one_that_was_overtaken_by_a_turn_still_wakes_the_loop(world: World) -> None:
-    """The loop had taken the message before it was announced: then the news of it stayed for ever, and
+    """The loop had taken the message before it was announced: then the news of it stayed forever, and
     nobody else gave any."""
 
     class Overtaken(deque[tuple[str, object]]):

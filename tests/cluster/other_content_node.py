@@ -1,6 +1,6 @@
 """`python -m tests.cluster.other_content_node node --name NAME …`: a node with snapshots of its own.
 
-The node `later` is of a later version: its snapshots have the next version of the content. `bent` has bad
+The node `later` is of a later release: its snapshots have the next version of the content. `bent` has bad
 memory: one bit of what it writes into a snapshot is another one before the checksums are made.
 """
 

@@ -55,7 +55,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument(
         "--seed", type=int, default=SystemRandom().randrange(1_000_000), help="of the runbooks"
     )
-    parser.add_argument("--plant", action="store_true", help="give idle clients the fault of version 0.3")
+    parser.add_argument("--plant", action="store_true", help="give idle clients the fault of release 0.3")
     names = [each.name for each in RUNBOOKS]
     parser.add_argument("--only", nargs="+", choices=names, default=names, help="play only these runbooks")
     options = parser.parse_args()

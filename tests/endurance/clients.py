@@ -236,7 +236,7 @@ IDLE: Final = (keys, stopped_loop, lock, web, closing, running_loop, queue, watc
 
 
 def plant_fault(times: Times) -> None:
-    """Lets libzmq connect again by itself, as in version 0.3. Its pauses shrink with the campaign."""
+    """Lets libzmq connect again by itself, as in release 0.3. Its pauses shrink with the campaign."""
     assert sockets._OPTIONS[zmq.RECONNECT_IVL] > 1000, "the fault no longer fits the code"
     sockets._OPTIONS[zmq.RECONNECT_IVL] = times.count(20, least=1)
     sockets._OPTIONS[zmq.RECONNECT_IVL_MAX] = times.count(250, least=1)

@@ -193,7 +193,7 @@ class SimulatedWorld(World):
             content, old_id, term = self._archive
             store = StoreMachine(WatchHub(1))
             restore_all(store, content)
-            store.await_raise()
+            store.await_bump()
             meta, content = snapshot_of(
                 Rebuilt(store, old_id, term), Configuration(members, addresses=members).encode()
             )

@@ -58,7 +58,7 @@ CONFIGURATION = Configuration(["n1", "n2"], ["n3"], addresses=ADDRESSES)
 MARK = FenceMark(512, 2**64 - 1, 7, "another state", True)
 CONTENT = b"what a state machine said " * 40
 
-RAISED_REVISION = 1_800_000_000_000_000
+BUMPED_REVISION = 1_800_000_000_000_000
 
 COMMAND, NO_OP, CONFIGURED = 1, 0, 2
 
@@ -192,8 +192,8 @@ def make_restored(target: Path) -> dict[str, object]:
     found = []
     for body in (
         protocol.put_body(0, 0, 0, b"too early", b""),
-        leases.raise_restored_body(RAISED_REVISION),
-        leases.raise_restored_body(RAISED_REVISION + 1000),
+        leases.bump_restored_body(BUMPED_REVISION),
+        leases.bump_restored_body(BUMPED_REVISION + 1000),
         protocol.open_session_body(b"nonce, restored."),
         leases.grant_body(0, 0, 0, 60),
     ):
@@ -271,8 +271,8 @@ def make_state(target: Path) -> dict[str, object]:
     log.machine.apply(log.machine.applied_index + 1, leased)
     log.apply(*commands.new_rules(), *commands.kept_paths(), *commands.version_4())
     log.apply(*commands.version_5(second), *commands.version_6())
-    log.machine.await_raise()
-    log.apply(leases.raise_restored_body(RAISED_REVISION))
+    log.machine.await_bump()
+    log.apply(leases.bump_restored_body(BUMPED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
     target.write_bytes(b"".join(log.machine.snapshot()))
     records, lease_ids = log.ask(protocol.range_body(b"\0", b"\0"))[4], log.machine.leases.ids()

@@ -275,7 +275,7 @@ class Client:
 
 
 class RangeWatch(TreeWatch):
-    """The watch of a tree by a client of version 0.1.0, which follows the range and filters it."""
+    """The watch of a tree by a client of release 0.1.0, which follows the range and filters it."""
 
     is_tree = False
 

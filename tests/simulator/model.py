@@ -116,7 +116,7 @@ class StoreModel:
         self._outlived: list[int] = []  # the leases that their puts with a TTL have lost in this command
         self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
         self.index = 0  # of the command that is being applied
-        self.awaits_raise = False
+        self.awaits_bump = False
         self._id_offset = 0  # of sessions and leases, from the index
         self.repeats = 0  # commands that came again, and must not have had an effect
 
@@ -154,7 +154,7 @@ class StoreModel:
             self.told_ms = arguments[-1]
 
     def _apply(self, index: int, body: bytes) -> list[Any]:
-        if self.awaits_raise:
+        if self.awaits_bump:
             return self._raise(body)
         if body[:1] == INTERNAL_BYTE:
             operation, *arguments = msgpack.unpackb(body[1:])
@@ -193,15 +193,15 @@ class StoreModel:
         result = results[sequence] = self._execute(operation, arguments)
         return result
 
-    def await_raise(self) -> None:
+    def await_bump(self) -> None:
         """This state is the first of a restored cluster."""
-        self.awaits_raise, self.compact_revision = True, self.revision
+        self.awaits_bump, self.compact_revision = True, self.revision
 
     def _raise(self, body: bytes) -> list[Any]:
         operation, *arguments = msgpack.unpackb(body[1:]) if body[:1] == INTERNAL_BYTE else [None]
         if operation != RAISE_RESTORED:
             return [protocol.NO_LEADER]
-        self.awaits_raise = False
+        self.awaits_bump = False
         self.revision = self.compact_revision = max(arguments[0], self.revision + 1)
         self._id_offset = self.revision - self.index
         self._line_up_anew()

@@ -113,18 +113,18 @@ class Oracles:
         """This cluster is a restore of what `old` had applied. Only the founder has that state at first."""
         for each, (body, result) in enumerate(zip(old.applied_bodies[:index], old._results), 1):
             if each - 1 in old._restored_at:
-                self._await_raise()
+                self._await_bump()
             self._apply_first(founder, each, body, result)
-        self._await_raise()
+        self._await_bump()
         self.stamping.take_dates(old.stamping)
         self.committed = [(term, 0) for term, _ in old.committed[:index]]
         shadow = self._shadows[data_name(founder.name, storage_id)] = Shadow(founder.name, storage_id)
         shadow.durable, shadow.snapshot_index = self._terms_committed(index), index
         shadow.durable_state = HardState(shadow.durable[-1], None, index)
 
-    def _await_raise(self) -> None:
+    def _await_bump(self) -> None:
         self._restored_at.add(len(self.applied_bodies))
-        self.model.await_raise()
+        self.model.await_bump()
         self.times.begin_again(len(self.applied_bodies))
 
     # -- the disk --------------------------------------------------------------------------------------
@@ -343,7 +343,7 @@ class Oracles:
                     f"{node.name}: a command without result, or a result without command: {index}"
                 )
             return
-        if not self.model.awaits_raise:
+        if not self.model.awaits_bump:
             self.times.check(index, body, self.cluster.swarm)
         expected = self.model.apply(index, body)
         self._revisions[-1] = self.model.revision

@@ -79,7 +79,7 @@ class Stamping:
     def check(self, node: SimulatedNode) -> None:
         """Reads the node's whole log, as a client would."""
         machine = node.machine.inner
-        if machine.numbering.awaits_raise:
+        if machine.numbering.awaits_bump:
             return
         [result] = machine.query([log_body(b"\0", b"\0")])
         _, revision, _, following, rows, stamps = msgpack.unpackb(result)

@@ -220,7 +220,7 @@ test("the give-back of an aborted take outlasts an election, and comes before th
   assert.equal(node.got("fail").length, 15);
 });
 
-test("a recipe waits a moment for a new cluster's version, and not for ever", async (t) => {
+test("a recipe waits a moment for a new cluster's version, and not forever", async (t) => {
   const answers = [refusal("upgrade_needed"), refusal("upgrade_needed"), { value: 1 }];
   const client = await clientOf(t, await scriptedNode(t, { add: () => answers.shift() ?? refusal("upgrade_needed") }));
   assert.equal(await client.add("/n"), 1);

@@ -34,7 +34,7 @@ spec:
         - {name: ASSENT_KEYS, value: /keys/root.key}  # only root may act for the users who log in
         ports:
         - {name: http, containerPort: 7301}
-        readinessProbe:  # the page is needed most while the nodes are not ready
+        readinessProbe:  # the web UI is needed most while the nodes are not ready
           httpGet: {path: /, port: http}
           periodSeconds: 5
           timeoutSeconds: 5

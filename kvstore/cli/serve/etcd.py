@@ -189,7 +189,7 @@ async def _serve_cluster(invocation: Invocation, server: Server) -> None:
         if mismatch is not None:
             revision = await _revision_of(invocation, mismatch)
         else:
-            revision = proxy.contact.raised_to if went_back is None else went_back.found_revision
+            revision = proxy.contact.bumped_to if went_back is None else went_back.found_revision
     proxy.retire(revision)
     await asyncio.sleep(_FAREWELL_SECONDS)
     error = went_back or (mismatch if revision < proxy.revision else None)

@@ -173,7 +173,7 @@ def own_names(listen: Endpoint, hosts: str, endpoints: Iterable[str]) -> list[st
 
 
 def why_closed(keys: ClientKeys | None, *, is_open: bool, is_beside: bool) -> str:
-    """Returns why the page shows no keys, or "" if it shows them. Every visitor sees what this client may
+    """Returns why the web UI shows no keys, or "" if it shows them. Every visitor sees what this client may
     read."""
     from kvstore.system.key_files import ROOT
 

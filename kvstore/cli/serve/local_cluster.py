@@ -120,7 +120,7 @@ class LocalCluster:
 
     @property
     def http_ports(self) -> dict[str, int]:
-        """Where the nodes serve metrics, health and the page, by name, unless the port is taken."""
+        """Where the nodes serve metrics, health and the web UI, by name, unless the port is taken."""
         return {name: self.first_port + _HTTP_PORTS + number for number, name in enumerate(self.names)}
 
     def etcd_addresses(self) -> dict[str, str]:
@@ -128,7 +128,7 @@ class LocalCluster:
         return _free_addresses(self.etcd_ports)
 
     def http_addresses(self) -> dict[str, str]:
-        """Where the nodes can serve metrics, health and the page now, by name."""
+        """Where the nodes can serve metrics, health and the web UI now, by name."""
         return {} if remedy_if_missing() else _free_addresses(self.http_ports)
 
     def about_pages(self, addresses: Mapping[str, str]) -> list[str]:

@@ -83,7 +83,7 @@ class Peers:
         self._is_mute = False
         self.shunned: frozenset[str] = frozenset()
         self._index = 0  # of the configuration in force
-        self.founding: str | None = None  # its mark; None: the log has no founding yet
+        self.founding: str | None = None  # its id; None: the log has no founding yet
         # The newest configuration that another member has sent, and its index. Only its addresses count.
         self._news = 0, Configuration()
         self._addresses: Mapping[str, str] = {}  # of the configuration in force

@@ -1,4 +1,4 @@
-"""Observations of a cluster: the types that the observer fills, and that the page and /metrics show.
+"""Observations of a cluster: the types that the observer fills, and that the web UI and /metrics show.
 
 Knows the client's types alone. All times are Unix times in seconds.
 """

@@ -18,7 +18,7 @@ from kvstore.http.monitor.problems import leader_of
 from kvstore.http.monitor.rates import LastMinute, LostLately, Rates
 from kvstore.http.monitor.recent_events import Timeline, present_happenings
 
-PERIOD_SECONDS: Final = 5.0  # between polls while nobody views the page
+PERIOD_SECONDS: Final = 5.0  # between polls while nobody views the web UI
 FRESH_SECONDS: Final = 0.9  # a viewer sees answers that are not much older than this
 ANSWER_SECONDS: Final = 1.0  # how long a node may take to answer, unless the first one has just been slow
 LISTEN_SECONDS: Final = 2.0  # from an answer of the first endpoint to the next question

@@ -21,7 +21,7 @@ NOTICE_SECONDS: Final = 10.0  # the other nodes may need this long to notice it
 RETURN_SECONDS: Final = 3.0  # and this long to notice that it is back, or who leads
 
 
-_UNKNOWN: Final = Remedy("warning", "", "To see what to do:", "assent doctor")  # an alarm of a later version
+_UNKNOWN: Final = Remedy("warning", "", "To see what to do:", "assent doctor")  # an alarm of a later release
 
 
 CUT: Final = ("cut_off", "cut_link")  # a node that runs, and that others do not hear

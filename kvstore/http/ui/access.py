@@ -183,7 +183,7 @@ class Access:
     async def _present(self, request: Request) -> tuple[Session | None, bool]:
         """Returns the session, and whether the cluster has confirmed it.
 
-        A failed confirmation is no error, because the page must work while the cluster is down.
+        A failed confirmation is no error, because the web UI must work while the cluster is down.
         """
         try:
             return await self._sessions.confirmed(self._token(request), only_reads=True), True

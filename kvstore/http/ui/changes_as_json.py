@@ -1,4 +1,4 @@
-"""The log of a path for the page: its recent changes or deletions, with times, authors and messages.
+"""The log of a path for the web UI: its recent changes or deletions, with times, authors and messages.
 
 May know: the client, and how a request asks. Keys are text, as in `store_as_json.py`.
 """

@@ -1,6 +1,6 @@
-"""What an answer lacks. Each read of the store lists that under `gaps`, and the page shows it above the part.
+"""What an answer lacks. Each read lists that under `gaps`, and the web UI shows it above the part.
 
-May know: nothing else. A field that no gap concerns is current and complete, so only then may the page say
+May know: nothing else. A field that no gap concerns is current and complete, so only then may the web UI say
 that there is nothing.
 """
 

@@ -1,4 +1,4 @@
-"""Scheduled jobs for the page and for Prometheus. Nothing here writes.
+"""Scheduled jobs for the web UI and for Prometheus. Nothing here writes.
 
 May know: the client and the recipe Jobs. To find jobs, the names of all keys below a path are read, so
 requests share their readings.

@@ -51,7 +51,7 @@ class Found(NamedTuple):
     lacking: list[gaps.Gap | None]
 
 
-class Queue(NamedTuple):
+class Line(NamedTuple):
     """The contenders for a lock; the first `holders` hold it. `size` may exceed the number listed.
 
     `held_since` is the revision at which the first holder got the lock, or 0 if nobody holds it. If
@@ -71,8 +71,8 @@ def holders_of(name: bytes, contenders: Sequence[KeyValue]) -> Sequence[KeyValue
     return [*takewhile(lambda each: is_directly_in(name + READERS, each), contenders)] or contenders[:1]
 
 
-class LockQueues:
-    """Owned by the part "Store" of the page."""
+class LockLines:
+    """Owned by the part "Store" of the web UI."""
 
     def __init__(self, client: AsyncClient, rights: OwnRights) -> None:
         self._client = client
@@ -100,7 +100,7 @@ class LockQueues:
         names = {lock_of(key, lease.id) for lease in seen for key in lease.keys or ()}
         unread = len(leases[MAX_LEASES:]) + sum(lease.key_count > MAX_KEYS for lease in seen)
         cut = gaps.cut(
-            f"locks may be missing: {unread} of {len(leases)} leases were not searched. The page searches "
+            f"locks may be missing: {unread} of {len(leases)} leases were not searched. The web UI searches "
             f"{MAX_LEASES} leases of up to {MAX_KEYS} keys",
             "locks",
         )
@@ -121,10 +121,10 @@ class LockQueues:
 
     async def read_some(
         self, names: list[bytes], most: int, reading: Reading, *, is_named: bool
-    ) -> tuple[list[Queue], list[gaps.Gap | None]]:
+    ) -> tuple[list[Line], list[gaps.Gap | None]]:
         """Returns the first `most` locks among these names. Only a lock that `is_named` can be refused."""
 
-        async def read(name: bytes) -> Queue | None:
+        async def read(name: bytes) -> Line | None:
             try:
                 return await self._read(name, reading)
             except PermissionDenied:  # the user may read a contender, but not its rivals
@@ -132,20 +132,20 @@ class LockQueues:
                     raise
                 return None
 
-        locks, hidden = list[Queue](), None
+        locks, hidden = list[Line](), None
         while names and (room := most - len(locks)):
-            queues = await asyncio.gather(*map(read, names[:room]))
-            locks += [each for each in queues if each and each.size]
-            names, hidden = names[room:], _HIDDEN if None in queues else hidden
+            lines = await asyncio.gather(*map(read, names[:room]))
+            locks += [each for each in lines if each and each.size]
+            names, hidden = names[room:], _HIDDEN if None in lines else hidden
         cut = gaps.cut(f"these are the first {len(locks)} of up to {len(locks) + len(names)} locks", "locks")
         return locks, [hidden, cut if names else None]
 
-    async def _read(self, name: bytes, reading: Reading) -> Queue:
+    async def _read(self, name: bytes, reading: Reading) -> Line:
         page = await self._contenders(name, reading)
         if not page.items or not await self._client.lowlevel.run(
             is_lock(name, page.items[0], reading["consistency"]), reading["timeout_seconds"]
         ):
-            return Queue(name, 0, [])
+            return Line(name, 0, [])
         token = page.items[0].create_revision
         since = self._since.get((name, token))
         if since is None:
@@ -153,7 +153,7 @@ class LockQueues:
             self._since[name, token] = since
             if len(self._since) > MAX_REMEMBERED:
                 del self._since[next(iter(self._since))]
-        return Queue(name, page.count, page.items[:MAX_CONTENDERS], len(holders_of(name, page.items)), *since)
+        return Line(name, page.count, page.items[:MAX_CONTENDERS], len(holders_of(name, page.items)), *since)
 
     async def _contenders(self, name: bytes, reading: Reading, revision: int = 0) -> RangeResult:
         steps = find_all(name, revision=revision, keys_only=revision > 0, **reading)

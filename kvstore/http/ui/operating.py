@@ -1,4 +1,4 @@
-"""What operators do in the page: end leases, free locks, control jobs, see users and set their limits."""
+"""What operators do in the web UI: end leases, free locks, control jobs, see users and set their limits."""
 
 from __future__ import annotations
 

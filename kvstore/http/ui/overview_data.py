@@ -1,4 +1,4 @@
-"""What the page shows of a cluster: the answer of /api/cluster.
+"""What the web UI shows of a cluster: the answer of /api/cluster.
 
 Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
 
@@ -14,7 +14,7 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
                   `newest` has these five of the newest second
     endpoints     for ASSENT_ENDPOINTS
     beside        [node, port] if a node serves this page at that port, and otherwise null
-    shows_store   the page may show keys, leases, locks and watches
+    shows_store   the web UI may show keys, leases, locks and watches
     store_hint    why it may not, and how to see them; empty if it may
 """
 
@@ -60,7 +60,7 @@ def overview(
 ) -> dict[str, Any]:
     """Before all nodes were asked, `nodes` is empty. `seconds` are in order, and the last `span_seconds` are
     shown. The default is 5 minutes while the process is young, and an hour after that. `beside` has the
-    endpoint of the node that serves the page, and the page's port."""
+    endpoint of the node that serves the web UI, and the web UI's port."""
     recent = sorted(happenings, key=lambda each: each.began_at)[-MAX_HAPPENINGS:]
     found = problems(nodes, now, recent) if nodes else []
     if not shows_names:

@@ -1,4 +1,4 @@
-"""Reads of the past for one answer of the page: keys as they were, and the times and authors of revisions.
+"""Reads of the past for one answer of the web UI: keys as they were, and the times and authors of revisions.
 
 May know: the client and its steps. Without a leader, any node answers these reads, as it does all others.
 """

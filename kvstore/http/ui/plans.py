@@ -66,7 +66,7 @@ async def _show(client: AsyncClient, given: Given, history: AsyncHistory) -> Fou
     except QuotaExceeded as error:
         return _described(plan) | {"refusal": str(error)}
     except PermissionDenied as error:
-        if len(plan.changes) > SHOWN_KEYS:  # otherwise the page names the keys that its user may only read
+        if len(plan.changes) > SHOWN_KEYS:  # otherwise the web UI names the keys that its user may only read
             return _described(plan) | {"refusal": str(error)}
     return _described(plan)
 

@@ -1,4 +1,4 @@
-"""Queues for the page: their counts, their dead jobs, and the retry of those.
+"""Queues for the web UI: their counts, their dead jobs, and the retry of those.
 
 May know: the client, and the upkeep of queues, which `assent queue` uses, too.
 """

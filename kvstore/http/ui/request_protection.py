@@ -1,4 +1,4 @@
-"""Keeps other web sites away from the page: a layer around the application.
+"""Keeps other web sites away from the web UI: a layer around the application.
 
 Another site can make a browser on this machine send requests to this server. It can read the answers only if
 its own name resolves here (DNS rebinding). So a request with an unknown host name is refused. An IP address

@@ -1,4 +1,4 @@
-"""The store for the page: keys with their history, leases, locks and watches, as JSON. Nothing here writes.
+"""The store for the web UI: keys with their history, leases, locks and watches, as JSON. Nothing here writes.
 
 May know: the client, what the observer saw, and how a request asks. `store_routes()` has all paths. Each
 answer is one page of something, so it takes as long with a million keys as with ten.
@@ -43,7 +43,7 @@ from kvstore.http.ui.answers import Found, as_json, in_words, text_of
 from kvstore.http.ui.key_history import last_deletion, past_versions
 from kvstore.http.ui.key_search import ALL_KEYS, keys_containing, readable_spans
 from kvstore.http.ui.lease_listing import MAX_KEYS, Reading, SeenLease, read_leases
-from kvstore.http.ui.locks import LockQueues, Queue
+from kvstore.http.ui.locks import Line, LockLines
 from kvstore.http.ui.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.ui.past_reader import Moment, PastReader
 from kvstore.http.ui.read_routes import Answer, Question, route
@@ -188,7 +188,7 @@ class _Store:
         self._client = client
         self._observer = observer
         self._rights = rights
-        self._locks = LockQueues(client, rights)
+        self._locks = LockLines(client, rights)
         self._moments: dict[int, Moment | None] = {}  # by the revision since which a lock is held
 
     # -- keys ------------------------------------------------------------------------------------------
@@ -351,22 +351,22 @@ class _Store:
         """All locks and elections, or the one with this `name`."""
         name = asked.key("name").rstrip(b"/")
         names, lacking = ([name], []) if name else await self._locks.find(reading)
-        queues, unread = await self._locks.read_some(names, PAGE, reading, is_named=bool(name))
-        shown = [each for queue in queues for each in queue.contenders[: None if name else 1]]
+        lines, unread = await self._locks.read_some(names, PAGE, reading, is_named=bool(name))
+        shown = [each for line in lines for each in line.contenders[: None if name else 1]]
         owners = await self._owners([each.lease for each in shown], reading)
-        locks = await asyncio.gather(*(self._lock(each, owners, reading) for each in queues))
+        locks = await asyncio.gather(*(self._lock(each, owners, reading) for each in lines))
         return {"locks": locks, "gaps": [*lacking, *unread]}
 
-    async def _lock(self, queue: Queue, owners: dict[int, str], reading: Reading) -> Found:
-        since = await self._moment(queue.held_since, reading) if queue.held_since else None
-        if since and not queue.is_since_exact:
+    async def _lock(self, line: Line, owners: dict[int, str], reading: Reading) -> Found:
+        since = await self._moment(line.held_since, reading) if line.held_since else None
+        if since and not line.is_since_exact:
             since = since._replace(is_exact=False)
         return {
-            "name": text_of(queue.name),
-            "count": queue.size,
-            "holders": queue.holders,
+            "name": text_of(line.name),
+            "count": line.size,
+            "holders": line.holders,
             "since": since,
-            "since_revision": queue.held_since,
+            "since_revision": line.held_since,
             "contenders": [
                 {
                     "key": text_of(each.key),
@@ -375,7 +375,7 @@ class _Store:
                     "lease": str(each.lease or ""),
                     "owner": owners.get(each.lease),
                 }
-                for each in queue.contenders
+                for each in line.contenders
             ],
         }
 

@@ -1,7 +1,7 @@
-"""Who uses the cluster and what takes its space, as JSON for the page. Nothing here writes.
+"""Who uses the cluster and what takes its space, as JSON for the web UI. Nothing here writes.
 
 May know: the client, and what the observer saw. The parts of an answer need different rights. A part that
-is refused is null and a gap, so that the page still shows the others.
+is refused is null and a gap, so that the web UI still shows the others.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from kvstore.protocol.clients import sum_paths, sum_users
 MAX_CLIENTS: Final = 200  # in one answer, the busiest first
 MAX_CHILDREN: Final = 100
 NODE_SECONDS: Final = 1.0  # how long a node may take to say who its clients are
-USAGE_SECONDS: Final = 4.0  # a path may have a million keys; the page gives up after five
+USAGE_SECONDS: Final = 4.0  # a path may have a million keys; the web UI gives up after five
 
 Result = TypeVar("Result")
 

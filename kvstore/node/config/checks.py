@@ -186,7 +186,7 @@ def _check_reach_of_page(values: dict[str, object], sources: dict[str, str], pro
     address = values.get("http")
     if not address or values.get("http_public") or _has_https(values):
         return
-    # While its name is unknown, the process that serves the page waits for it, and then looks again.
+    # While its name is unknown, the process that serves the web UI waits for it, and then looks again.
     why = endpoints.reach(endpoints.parse_endpoint(f"tcp://{address}"), is_asked_again=True)
     if why is not None:
         wrong = (

@@ -80,7 +80,7 @@ def _restore(
     replaced = [*found.clusters, rebuilt.owner]
     # All founders know these rules, and only their snapshots can say where the cluster comes from.
     machine.adopt_version_4(int(1000 * time.time()))
-    machine.await_raise(replaced)
+    machine.await_bump(replaced)
     # No source can tell what happened after its last moment, so a person has to look.
     machine.history.descent.has_unconfirmed_users = True
     end = machine.revision if rebuilt.cluster_id == ETCD else machine.applied_index

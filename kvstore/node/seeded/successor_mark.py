@@ -1,6 +1,6 @@
 """The mark on data whose successor a node has served: an empty file `replaced-by-CLUSTER-ID` beside the log.
 
-The successor has given out higher revisions, so this data serves again only through a raise. The mark lies in
+The successor has given out higher revisions, so this data serves again only through a bump. The mark lies in
 the folder of the log, and so it goes wherever the data is moved, and stays behind at a recovery.
 """
 
@@ -40,7 +40,7 @@ def refuse_marked(directory: DataDirectory) -> None:
 def way_back(path: Path) -> str:
     return (
         "To go back to this data, and lose what was written since the restore, stop the nodes of both "
-        f"clusters, and run `assent cluster recover {path}` on one of them. That raises the revision, so "
+        f"clusters, and run `assent cluster recover {path}` on one of them. That bumps the revision, so "
         "that no lock token is given out twice. Then start the others on empty directories, and use a new "
         "archive"
     )

@@ -1,4 +1,4 @@
-"""The continuous backups that the cluster expects, so that one that has stopped is missed.
+"""The archives that the cluster expects, so that one that has stopped is missed.
 
 May know: the protocol; the time is passed in. An archive is expected from its archiver's first note until an
 operator ends that. How far it lags is not stored here, because the archiver tells each node all the time.

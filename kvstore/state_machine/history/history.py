@@ -102,7 +102,7 @@ class History:
         stamps.set_back(self.doubts.told_ms)
         return _pack((OK, revision, before_ms, stamps.time_ms))
 
-    def note_raise(self, before: int, after: int) -> None:
+    def note_bump(self, before: int, after: int) -> None:
         """Records a revision bump.
 
         The replaced cluster may have used the skipped revisions for other keys.

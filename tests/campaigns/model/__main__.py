@@ -21,7 +21,7 @@ after it was replaced, and revisions never fall. Where a second cluster can aris
 stop the first. A node must stop if its leader contradicts it. These invariants allow for three limits of the
 design:
 
-- With `--cluster`, a node that has lost its disk and an initial member that never got an entry can bootstrap
+- With `--cluster`, a node that has lost its disk and a founder that never got an entry can bootstrap
   a second cluster.
 - If a disk is lost during the first election, a node can forget a committed no-op. No write is lost, but
   another node may stop as `contradicted`. The search `lost-no-op` prints the steps.

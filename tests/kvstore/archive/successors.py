@@ -6,7 +6,7 @@ from kvstore.archive.heartbeat import Heartbeats
 from kvstore.archive.owner import Owner
 from kvstore.archive.succession import ClusterFolder
 from kvstore.node.seeded.first_state import restore_first_state
-from kvstore.protocol.leases import raise_restored_body
+from kvstore.protocol.leases import bump_restored_body
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.disk.data_directory import DataDirectory
@@ -47,7 +47,7 @@ class Cluster(World):
         else:
             self.machine, self.log = machine, [(1, 0, b"")] * machine.applied_index
             self.first_index, self.lease_ms = len(self.log) + 1, machine.leases.time_ms
-            self.write(raise_restored_body(max(self.now_ms * 1000, machine.revision + 1000)))
+            self.write(bump_restored_body(max(self.now_ms * 1000, machine.revision + 1000)))
 
     def join(self, heartbeats=None):
         """Starts its archiver, which saves changes and no base yet."""

@@ -172,7 +172,7 @@ def test_commands_of_a_later_version_are_not_passed_over():
     world.storage.files[log_file.name] = encode_log_file(
         log_file, content._replace(rules=CLUSTER_VERSION + 1)
     )
-    with pytest.raises(WrongArchive, match="later version"):
+    with pytest.raises(WrongArchive, match="later release"):
         store_at(Replay(world.storage), None)
 
 

@@ -183,7 +183,7 @@ DAMAGES = {
     "the record is missing": lambda folder: (folder / "archive.json").unlink(),
     "the note is damaged": lambda folder: (folder.parent / "newest").write_text("?"),
     "a gap ends it": lambda folder: (folder / Gap(10**6, 10**7).name).touch(),
-    "a later version": lambda folder: (folder / "archive.json").write_text('{"format": 4}'),
+    "a later release": lambda folder: (folder / "archive.json").write_text('{"format": 4}'),
 }
 
 
@@ -196,7 +196,7 @@ def test_a_damaged_newest_part_never_gives_an_older_state(site, damage):
     with suppress(WrongArchive):
         first.keep()  # the archiver of the lost cluster still runs
     site.refuses("cannot be restored")
-    if damage != "a later version":  # a person may still choose an earlier moment
+    if damage != "a later release":  # a person may still choose an earlier moment
         moment = Lineage(site.root).moment_of(first.machine.revision)
         assert moment.warnings and values(moment.rebuilt.machine) == values(first.machine)
 

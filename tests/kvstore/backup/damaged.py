@@ -85,7 +85,7 @@ def bent_state(index: int) -> bytes:
 
 
 def later_state(index: int) -> bytes:
-    """What a later version would write: of its content no more is known than that version."""
+    """What a later release would write: of its content no more is known than that version."""
     return b"".join(map(msgpack.packb, ([FORMAT_VERSION + 1, index, {"colour": "blue"}], "and so on")))
 
 

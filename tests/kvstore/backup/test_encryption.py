@@ -60,7 +60,7 @@ def test_another_key_label_or_format_is_named():
     for arguments, said in [
         ((data, OTHER), KEY.id),
         ((data, KEY, "other"), "written as 'name'"),
-        ((data[:8] + b"\2" + data[9:],), "later version"),
+        ((data[:8] + b"\2" + data[9:],), "later release"),
         ((b"plain",), "not encrypted"),
     ]:
         with pytest.raises(Undecryptable, match=said):

@@ -14,7 +14,7 @@ from kvstore.backup.etcd_state import DoesNotFit
 from kvstore.backup.loading import load_backup
 from kvstore.base.codes import KEY_RANGE, MAX_INTEGER, MAX_KEY_BYTES, MAX_PUT_BYTES, READS, WRITES
 from kvstore.cli import cli, exit_codes
-from kvstore.protocol.leases import raise_restored_body
+from kvstore.protocol.leases import bump_restored_body
 from kvstore.protocol.users import Right
 from tests.golden.make_etcd import CONTENDERS
 from tests.kvstore.backup.etcd_files import GOLDEN, VERSIONS, Tree, golden, message, place, put, snapshot
@@ -79,7 +79,7 @@ def test_a_restored_node_has_what_etcd_had_and_counts_on_above_it(version, kind,
     assert json.loads(result.stdout)["revision"] == revision
     assert ("last writes may be missing" in result.stderr) == (kind == "db")
     log = state_in(tmp_path / "n1")
-    log.apply(raise_restored_body(NOW))
+    log.apply(bump_restored_body(NOW))
     assert records(log.machine) == keys
     queue = sorted((each for each in keys if each[0].startswith(b"/lock/")), key=lambda each: each[2])
     assert tuple(each[5] for each in queue) == CONTENDERS
@@ -93,9 +93,9 @@ def test_a_restored_node_has_what_etcd_had_and_counts_on_above_it(version, kind,
 def test_a_later_restore_of_that_cluster_gives_the_contenders_new_tokens(tmp_path):
     restore(GOLDEN / "3.5.snapshot.xz", tmp_path / "n1")
     log = state_in(tmp_path / "n1")
-    log.apply(raise_restored_body(NOW))
-    log.machine.await_raise([("00000000000000ab", log.machine.origin)])
-    log.apply(raise_restored_body(NOW + 100))
+    log.apply(bump_restored_body(NOW))
+    log.machine.await_bump([("00000000000000ab", log.machine.origin)])
+    log.apply(bump_restored_body(NOW + 100))
     assert all(each[2] > NOW + 100 for each in records(log.machine) if each[0].startswith(b"/lock/"))
 
 
@@ -163,9 +163,7 @@ def test_odd_users_get_no_more_than_they_had(file):
 def test_the_revision_is_that_of_etcd_even_if_no_key_has_it(keys, meta, revision, file, tmp_path):
     file.write_bytes(snapshot(keys, meta=meta))
     assert json.loads(restore(file, tmp_path / "n1").stdout)["revision"] == revision
-    assert state_in(tmp_path / "n1").apply(raise_restored_body(NOW)) == [
-        [protocol.OK, max(NOW, revision + 1)]
-    ]
+    assert state_in(tmp_path / "n1").apply(bump_restored_body(NOW)) == [[protocol.OK, max(NOW, revision + 1)]]
 
 
 def test_leases_go_on_from_a_checkpoint_and_a_lost_one_is_named(file):

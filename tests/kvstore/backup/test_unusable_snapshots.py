@@ -1,5 +1,5 @@
 """Snapshots of which every byte is as it was written, and that hold what the store cannot restore: no state,
-one that bad memory has bent before the checksums were made, one that ends elsewhere, or a later version's.
+one that bad memory has bent before the checksums were made, one that ends elsewhere, or a later release's.
 """
 
 from __future__ import annotations
@@ -131,12 +131,12 @@ def test_a_salvage_that_has_nothing_but_an_unusable_snapshot_does_not_advise_a_s
     assert not file.exists()
 
 
-# ---------------------------------------------------------------- a later version
+# ---------------------------------------------------------------- a later release
 
 
 @pytest.mark.parametrize("compacted_at", [0, AT])
 def test_content_of_a_later_version_is_no_damage_of_a_directory(tmp_path: Path, compacted_at: int) -> None:
-    """Not even if the whole log is beside it: that may have commands of the later version, too."""
+    """Not even if the whole log is beside it: that may have commands of the later release, too."""
     home, file = tmp_path / "data", tmp_path / "file"
     make_directory(home, MEMBERS, compacted_at=compacted_at, content=later_state(AT))
     put_snapshot(home, AT, later_state(AT))
@@ -188,7 +188,7 @@ def test_content_of_an_earlier_version_is_refused_with_a_way_to_keep_the_keys(tm
     inspected = run("snapshot", "inspect", file, expect=exit_codes.DATA_DIRECTORY).stderr
     for said in (inspected, restore(file, tmp_path / "new", exit_codes.DATA_DIRECTORY)):
         assert f"has format version 2, this program reads version {FORMAT_VERSION}" in said
-        assert "An earlier version of Assent wrote it" in said and "assent export" in said
+        assert "An earlier release of Assent wrote it" in said and "assent export" in said
 
 
 def test_a_file_of_a_later_format_is_not_advised_to_be_started_on(tmp_path: Path) -> None:

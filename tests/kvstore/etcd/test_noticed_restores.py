@@ -35,7 +35,7 @@ def noticed_in(beats, monkeypatch) -> int:
     touch = contact.Contact(SimpleNamespace(status=status, lowlevel=lowlevel), Standby())
     with pytest.raises(EOFError):
         asyncio.run(touch._ask_majority())
-    return touch.raised_to
+    return touch.bumped_to
 
 
 @pytest.mark.parametrize(

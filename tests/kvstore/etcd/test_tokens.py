@@ -87,7 +87,7 @@ def test_a_sealed_token_is_read_back_and_needs_one_of_its_secrets(seed):
     assert has_seal(token, secrets[:1]) and has_seal(token, secrets[1:])
     assert not has_seal(token, secrets[2:]) and not has_seal(bare, secrets)
     assert not has_seal(sign("root", token.made_at, b"hash")._replace(seals=token.seals), secrets)
-    assert urlsafe_b64decode(str(token).split(".")[0]).decode() == name  # as a proxy of version 0.2 reads it
+    assert urlsafe_b64decode(str(token).split(".")[0]).decode() == name  # as a proxy of release 0.2 reads it
 
 
 def test_the_longest_token_is_read():

@@ -212,7 +212,7 @@ def restore_a_backup(pair: HistoryPair, chance: Random) -> None:
     if chance.random() < 0.1:
         pair.catch_up(chance)
         for machine in (pair.machine, pair.twin):
-            machine.await_raise()
+            machine.await_bump()
         pair.machine = machine_of(b"".join(pair.machine.snapshot()))
         pair.lead(codes.RAISE_RESTORED, max(pair.model.revision, pair.model.index + pair.model.id_offset) + 3)
         pair.met["backups"] += 1

@@ -112,7 +112,7 @@ LARGEST = 2**63 - 1
     ],
 )
 def test_a_poison_command_has_a_result_like_any_other(command: object, code: int) -> None:
-    """An exception would end every node that applies it, one after the other, for ever."""
+    """An exception would end every node that applies it, one after the other, forever."""
     log = Log()
     log.put(b"b", b"unharmed")
     before = log.machine.digest()

@@ -447,11 +447,11 @@ def test_a_node_takes_no_leaders_command_from_a_client() -> None:
 def test_the_time_before_a_restored_cluster_serves_does_not_count() -> None:
     log = LeaseLog()
     log.apply(bodies.grant_body(0, 0, 0, 10, 1), bodies.tick_body(0, 1), bodies.grant_body(0, 0, 0, 10, 2))
-    log.machine.await_raise()
+    log.machine.await_bump()
     keeper = LeaseExpiry(log.machine)
     keeper.was_applied([(log.machine.applied_index, 0.0)])  # the other members start much later
     keeper.begin_leading()
-    log.apply(*keeper.due_commands(500.0), bodies.raise_restored_body(1000))
+    log.apply(*keeper.due_commands(500.0), bodies.bump_restored_body(1000))
     for quarter in range(44):
         keeper.was_applied([(log.machine.applied_index, 500 + quarter / 4)])
         log.apply(*keeper.due_commands(500 + quarter / 4))

@@ -1,4 +1,4 @@
-"""The rules of version 0.3: the switch, quotas, limits, reserves, and who holds what."""
+"""The rules of release 0.3: the switch, quotas, limits, reserves, and who holds what."""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@ import logging
 import pytest
 
 from kvstore import protocol
-from kvstore.node.raise_after_restore import RaiseAfterRestore
-from kvstore.protocol import MAX_RAISED_KEYS, leases
+from kvstore.node.bump_after_restore import BumpAfterRestore
+from kvstore.protocol import MAX_BUMPED_KEYS, leases
 from kvstore.protocol.frames import Refusal
 from kvstore.state_machine.numbering import EPOCH_MICROSECONDS, estimated_revision
 from raft.core.entries import HardState
@@ -33,19 +33,19 @@ def copy_of(log):
 def restored(log):
     """As `snapshot restore` leaves it, and a node then reads it."""
     copy = copy_of(log)
-    copy.machine.await_raise()
+    copy.machine.await_bump()
     return copy_of(copy)
 
 
 def raised(log, microseconds=NOW, bump=0):
     log = restored(log)
-    log.apply(*RaiseAfterRestore(log.machine, lambda: microseconds / 1e6, bump).due_commands(0.0))
+    log.apply(*BumpAfterRestore(log.machine, lambda: microseconds / 1e6, bump).due_commands(0.0))
     return log
 
 
-def raised_by_0_4(log):
+def bumped_by_0_4(log):
     log = restored(log)
-    log.apply(leases.raise_restored_body(NOW))
+    log.apply(leases.bump_restored_body(NOW))
     return log
 
 
@@ -59,9 +59,9 @@ def test_nothing_is_served_before_the_raise_and_only_the_first_raise_counts():
     old = Log()
     old.put(b"/a")
     log = restored(old)
-    put, late = protocol.put_body(0, 0, 0, b"/b", b""), leases.raise_restored_body(2 * NOW)
+    put, late = protocol.put_body(0, 0, 0, b"/b", b""), leases.bump_restored_body(2 * NOW)
     assert log.ask(ALL)[0] == protocol.NO_LEADER
-    early, nothing, first, second, later = log.apply(put, None, leases.raise_restored_body(NOW), late, put)
+    early, nothing, first, second, later = log.apply(put, None, leases.bump_restored_body(NOW), late, put)
     assert (early[0], nothing, first) == (protocol.NO_LEADER, None, [protocol.OK, NOW])
     assert second[0] == protocol.BAD_REQUEST and later[1] == NOW + 1
     assert [record[:4] for record in log.ask(ALL)[4]] == [[b"/a", b"v", 2, 2], [b"/b", b"", NOW + 1, NOW + 1]]
@@ -69,7 +69,7 @@ def test_nothing_is_served_before_the_raise_and_only_the_first_raise_counts():
 
 def test_a_store_that_was_never_restored_takes_the_raise_for_garbage_as_earlier_releases_do():
     log = Log()
-    assert log.apply(leases.raise_restored_body(NOW)) == log.apply(protocol.INTERNAL_BYTE + b"garbage")
+    assert log.apply(leases.bump_restored_body(NOW)) == log.apply(protocol.INTERNAL_BYTE + b"garbage")
     assert log.machine.revision == 1
 
 
@@ -87,9 +87,9 @@ def test_no_number_comes_twice_however_often_a_file_is_restored():
 
 def test_a_store_of_any_size_is_raised_and_its_past_is_compacted():
     old = Log()
-    old.apply(*(protocol.put_body(0, 0, 0, b"/%d" % number, b"") for number in range(MAX_RAISED_KEYS + 1)))
+    old.apply(*(protocol.put_body(0, 0, 0, b"/%d" % number, b"") for number in range(MAX_BUMPED_KEYS + 1)))
     log = raised(old)
-    assert log.machine.revision == TICKS and log.machine.status()["keys"] == MAX_RAISED_KEYS + 1
+    assert log.machine.revision == TICKS and log.machine.status()["keys"] == MAX_BUMPED_KEYS + 1
     for start in (2, old.machine.revision + 1, old.machine.revision + 10**9):
         answer = log.ask(protocol.watch_history_body(b"/", b"0", start_revision=start))
         assert (answer[0], answer[2]) == (protocol.COMPACTED, TICKS)
@@ -114,7 +114,7 @@ def test_a_snapshot_that_is_being_taken_is_not_disturbed_by_the_raise():
     old.put(b"/a")
     log = restored(old)
     before, slices = b"".join(log.machine.snapshot()), log.machine.snapshot()
-    log.apply(leases.raise_restored_body(NOW))
+    log.apply(leases.bump_restored_body(NOW))
     log.put(b"/a", b"later")
     log.delete(b"/a")
     assert b"".join(slices) == before
@@ -125,7 +125,7 @@ def test_revisions_have_14_digits_for_three_decades():
 
 
 def test_a_store_with_16_digits_keeps_its_height_however_often_its_file_is_restored():
-    file = raised_by_0_4(Log())
+    file = bumped_by_0_4(Log())
     assert [raised(file, NOW + turn * SECOND).machine.revision for turn in (1, 2)] == [
         NOW + SECOND,
         NOW + 2 * SECOND,
@@ -139,7 +139,7 @@ def test_an_earlier_moment_goes_above_a_later_cluster_that_it_is_told_of(version
     earlier = Log()
     if version:
         earlier.apply(*version_bodies(version, NOW // 1000 - 5000))
-    later = raised_by_0_4(earlier)
+    later = bumped_by_0_4(earlier)
     later.apply(*version_bodies(4, NOW // 1000))
     earlier.machine.replace_clusters([("0" * 16, later.machine.origin)])  # as an export from an archive does
     revision = raised(copy_of(earlier), **options).machine.revision
@@ -156,7 +156,7 @@ def test_a_fixed_raise_asks_no_clock_and_raises_ids_too(caplog):
 
 
 @pytest.mark.parametrize("clock", [0, NOW - 86_400 * SECOND, 10 * NOW, -SECOND])
-@pytest.mark.parametrize(("restore", "below"), [(raised, 10**14), (raised_by_0_4, 2**53)])
+@pytest.mark.parametrize(("restore", "below"), [(raised, 10**14), (bumped_by_0_4, 2**53)])
 def test_a_wrong_clock_still_raises_and_is_reported(clock, restore, below, caplog):
     lost = restore(Log())
     with caplog.at_level(logging.WARNING):
@@ -208,14 +208,14 @@ def test_members_that_were_restored_alone_agree_on_the_raise_and_clients_are_tol
 
 def test_a_bump_waits_for_no_clock():
     machine = Log().machine
-    machine.await_raise()
-    assert not RaiseAfterRestore(machine, lambda: None).due_commands(0.0)
-    assert RaiseAfterRestore(machine, lambda: None, 10**6).due_commands(0.0)
+    machine.await_bump()
+    assert not BumpAfterRestore(machine, lambda: None).due_commands(0.0)
+    assert BumpAfterRestore(machine, lambda: None, 10**6).due_commands(0.0)
 
 
 def test_a_restored_backup_of_an_old_version_tells_no_origin_that_its_raise_changes():
     log = restored(Log())
     log.machine.adopt_version_4(1000)
     assert log.machine.status()["origin"] == 0
-    log.apply(*RaiseAfterRestore(log.machine, lambda: NOW / 1e6).due_commands(0.0))
+    log.apply(*BumpAfterRestore(log.machine, lambda: NOW / 1e6).due_commands(0.0))
     assert log.machine.status()["origin"] == log.machine.origin > 0

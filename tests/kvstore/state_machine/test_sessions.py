@@ -1,4 +1,4 @@
-"""Exactly once: a sequence has one result for ever, or is refused loudly (dissertation 6.3)."""
+"""Exactly once: a sequence has one result forever, or is refused loudly (dissertation 6.3)."""
 
 from __future__ import annotations
 

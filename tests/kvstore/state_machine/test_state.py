@@ -17,7 +17,7 @@ def new_state(*numbers):
 
 
 def test_no_part_of_the_old_state_is_left_after_a_restore():
-    state, restored = new_state(), new_state(7, Numbering(awaits_raise=True, id_offset=3), 5)
+    state, restored = new_state(), new_state(7, Numbering(awaits_bump=True, id_offset=3), 5)
     names = [part.name for part in fields(State)]
     assert not any(getattr(state, name) is getattr(restored, name) for name in names)
     state.take_over(restored)

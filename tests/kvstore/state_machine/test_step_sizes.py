@@ -313,7 +313,7 @@ def test_a_state_that_was_replaced_is_given_up_as_a_whole_and_in_small_parts(
 
 @pytest.mark.parametrize("is_whole", [True, False])
 def test_a_restored_snapshot_leaves_no_cycle_behind(is_whole: bool) -> None:
-    """A node hardly ever looks for old ones: each snapshot that it was sent stayed in memory for ever."""
+    """A node hardly ever looks for old ones: each snapshot that it was sent stayed in memory forever."""
     log, other = Log(), Log()
     log.put(b"a")
     data = b"".join(log.machine.snapshot())

@@ -283,7 +283,7 @@ def test_a_node_with_other_users_has_another_fingerprint(change: tuple[Any, ...]
 
 
 def test_only_a_store_that_had_users_writes_the_new_format() -> None:
-    """Nodes of version 0.1.0 take part in a cluster until there is a user."""
+    """Nodes of release 0.1.0 take part in a cluster until there is a user."""
     log = UserLog()
     log.put(b"a")
     log.change(REMOVE_USER, "nobody")

@@ -192,8 +192,8 @@ def test_after_a_restore_a_kept_path_does_not_answer_for_the_revisions_of_the_lo
     log = Led()
     first = log.fill(2)
     last = log.machine.revision
-    log.machine.await_raise()
-    log.apply(leases.raise_restored_body(1_000_000))
+    log.machine.await_bump()
+    log.apply(leases.bump_restored_body(1_000_000))
     log.wait(1)
     found = [log.value_at(b"/a/k", revision) for revision in (first, last, last + 1, 999_999, 1_000_000)]
     assert found == [b"0", b"1", codes.COMPACTED, codes.COMPACTED, b"1"]
@@ -235,8 +235,8 @@ def test_a_restored_cluster_misses_each_of_several_archives_until_it_is_written_
     log = Led()
     log.apply(*(note_body(0, 0, 0, name, archives.BASE, 0, 9) for name in "abc"))
     for revision in (1_000_000, 2_000_000):
-        log.machine.await_raise()
-        log.apply(leases.raise_restored_body(revision), note_body(0, 0, 0, "a", archives.BASE, 0, 9))
+        log.machine.await_bump()
+        log.apply(leases.bump_restored_body(revision), note_body(0, 0, 0, "a", archives.BASE, 0, 9))
         rows, lag_ms = expected(log, a=5)
         assert [row.name for row in rows if row.is_of_lost_cluster] == ["b", "c"] and lag_ms == 0
     log.apply(note_body(0, 0, 0, "b", archives.BASE, 0, 9), forget_body(0, 0, 0, "c"))
@@ -246,8 +246,8 @@ def test_a_restored_cluster_misses_each_of_several_archives_until_it_is_written_
 def test_a_restored_cluster_expects_any_new_archive_in_place_of_the_only_one():
     log = Led()
     log.apply(note_body(0, 0, 0, "a", archives.BASE, 0, 9))
-    log.machine.await_raise()
-    log.apply(leases.raise_restored_body(1_000_000))
+    log.machine.await_bump()
+    log.apply(leases.bump_restored_body(1_000_000))
     assert [each.is_of_lost_cluster for each in expected(log)[0]] == [True]
     log.apply(note_body(0, 0, 0, "new", archives.BASE, 0, 9))
     assert [each.name for each in expected(log)[0]] == ["new"]

@@ -162,7 +162,7 @@ def test_what_is_wrong_is_said_with_what_to_do(tmp_path: Path) -> None:
     assert "cluster.key of `assent keys new`" in why_unusable(read_cluster_keys, client)
     assert "cannot be read" in why_unusable(read_keys, tmp_path)
     client.write_text(client.read_text().replace("version = 1", "version = 2"))
-    assert "later version" in why_unusable(read_client_keys, client)
+    assert "later release" in why_unusable(read_client_keys, client)
 
 
 @pytest.mark.parametrize(

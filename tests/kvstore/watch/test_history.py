@@ -51,7 +51,7 @@ def test_history_below_the_compacted_revision_is_refused_with_that_revision() ->
 
 
 def test_a_range_that_ends_before_it_begins_has_no_watch() -> None:
-    """As a read it is empty; as a watch it would be silent for ever."""
+    """As a read it is empty; as a watch it would be silent forever."""
     log = Log()
     log.put(b"a")
     for key, range_end in ((b"b", b"a"), (b"a", b"a")):

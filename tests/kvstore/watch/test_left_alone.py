@@ -168,7 +168,7 @@ def test_a_voter_that_is_cut_off_falls_silent_to_its_watchers_and_speaks_again()
 
 def test_a_learner_that_was_removed_while_it_was_down_hears_of_it_when_it_is_back() -> None:
     """It never campaigns, so nobody is asked for a vote and could say so; its clients would read and watch
-    there for ever what was so once."""
+    there forever what was so once."""
     cluster = MemoryCluster(seed=32)
     cluster.leader()
     cluster.start_waiting("n4")

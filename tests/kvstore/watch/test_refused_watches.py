@@ -19,7 +19,7 @@ def test_a_watch_that_a_node_refuses_goes_to_another_at_once() -> None:
 
 
 def test_a_watch_that_no_node_takes_ends_with_a_reason_and_never_goes_silent() -> None:
-    """It was sent from node to node for ever, and its caller took that for peace."""
+    """It was sent from node to node forever, and its caller took that for peace."""
     desk = WatchDesk(max_streams=2)
     watches = [desk.established(f"/{number}/") for number in range(6)]
     seventh = desk.watch("/7/")

@@ -187,7 +187,7 @@ def test_many_keys_at_once_concern_whom_each_of_them_concerns(
 
 def test_trees_are_found_by_their_roots_however_many_are_watched() -> None:
     """They counted as ranges that have to be asked one by one: of 300 services that each watch a tree of
-    their own, 44 were refused, and after the loss of another node they waited for ever."""
+    their own, 44 were refused, and after the loss of another node they waited forever."""
     hub = Hub()
     roots = [b"/svc/%d" % number for number in range(300)]
     hub.subscribe(*[stream_topic(root, root + b"0", is_tree=True) for root in roots])

@@ -19,7 +19,7 @@ from tests.kvstore.watch.watch_desk import WatchDesk
 
 A = tree_range(b"/a")
 TREE = stream_topic(*A, is_tree=True)
-RANGE = stream_topic(*A)  # of a client of version 0.1.0, which leaves out the neighbours itself
+RANGE = stream_topic(*A)  # of a client of release 0.1.0, which leaves out the neighbours itself
 KEYS = [b"/a", b"/a-b", b"/a.", b"/a/", b"/a/b", b"/a/b/c", b"/a0", b"/ab"]
 INSIDE = [b"/a", b"/a/", b"/a/b", b"/a/b/c"]
 

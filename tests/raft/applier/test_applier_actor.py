@@ -107,7 +107,7 @@ def test_what_is_announced_is_published_in_its_turn() -> None:
 
 
 def test_a_node_that_was_removed_sends_its_watchers_away_and_says_nothing_more() -> None:
-    """Heartbeats of a store in which nothing happens any more would keep them for ever."""
+    """Heartbeats of a store in which nothing happens any more would keep them forever."""
     world = Surroundings(ApplierActor(Counting(), Speaking()))
     world.start()
     configuration = Configuration(frozenset("bc"), removed=frozenset("a"))

@@ -308,7 +308,7 @@ def test_reads_that_waited_are_answered_within_the_time_of_a_turn_and_in_order()
 
 
 def test_a_read_whose_index_does_not_come_is_refused_at_last() -> None:
-    """The log may be long in coming though its end is known: such reads stayed for ever."""
+    """The log may be long in coming though its end is known: such reads stayed forever."""
     world, _ = make()
     world.tell(ReadReady(9, [1, 2], [1, 1], [b"r", b"r"]))
     world.seconds += LONGEST_WAIT_SECONDS / 2

@@ -285,7 +285,7 @@ def test_answers_from_nodes_outside_the_configuration_are_dropped_with_their_ter
 
 @pytest.mark.parametrize("priority", [0, 1])
 def test_who_never_campaigns_forgets_a_dead_leader_all_the_same(priority: int) -> None:
-    """A learner, or a voter that never leads: else it names the dead one for ever, and its reads wait."""
+    """A learner, or a voter that never leads: else it names the dead one forever, and its reads wait."""
     core = make_core("l" if priority else "c", learners="l", config=RaftConfig(priority=priority))
     core.step("a", Heartbeat(1, 0, 0))
     core.read_index(7)

@@ -47,7 +47,7 @@ def test_a_leader_that_had_told_all_probes_a_silent_peer_though_nothing_else_hap
 
 
 def test_a_leader_whose_heartbeats_arrive_and_whose_appends_do_not_gives_up_at_last() -> None:
-    """Each has a connection of its own. It led for ever, and committed nothing."""
+    """Each has a connection of its own. It led forever, and committed nothing."""
     core = settled_leader()
     for _ in range(3 * STALLED_TIMEOUTS):  # nothing is owed while nothing is sent
         beat(core)

@@ -75,7 +75,7 @@ def transfer(rng: Random) -> bool:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_transfer_comes_to_its_end_whatever_is_late_lost_or_repeated(seed: int) -> None:
-    """What was slow arrived after the sender had gone back behind it: it waited for ever (seed 1653 of the
+    """What was slow arrived after the sender had gone back behind it: it waited forever (seed 1653 of the
     simulator)."""
     rng = Random(seed)
     assert all(transfer(rng) for _ in range(500))

@@ -292,7 +292,7 @@ def test_a_chunk_that_came_damaged_counts_as_lost(caplog: pytest.LogCaptureFixtu
 def test_damaged_chunks_are_told_once_for_each_snapshot_and_then_counted(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """On a path that damages all that goes over it there was a line for each chunk, for ever."""
+    """On a path that damages all that goes over it there was a line for each chunk, forever."""
     core = make_core(term=4)
     for terms in ([1, 2, 3], [1, 2, 3, 3]):
         first, *others = chunks_of(terms, term=4)

@@ -1,4 +1,4 @@
-"""The data directory: one process at a time, one node for ever."""
+"""The data directory: one process at a time, one node forever."""
 
 from __future__ import annotations
 

@@ -182,7 +182,7 @@ def test_a_later_format_is_named() -> None:
 def test_an_earlier_format_is_refused_with_a_way_to_keep_the_keys(version: int) -> None:
     said = refusal_of_version(version)
     assert f"has format version {version}, this program reads version 3" in said
-    assert "An earlier version of Assent wrote it" in said and "assent export" in said
+    assert "An earlier release of Assent wrote it" in said and "assent export" in said
 
 
 def test_names_of_segments() -> None:

@@ -39,7 +39,7 @@ def test_what_another_leader_wrote_in_place_of_it_came_when_that_did() -> None:
 
 
 def test_what_was_before_that_is_there_since_it_came() -> None:
-    """Though it came together with what was replaced: it would count from then, for ever."""
+    """Though it came together with what was replaced: it would count from then, forever."""
     known = ArrivalTimes(7, 100.0)
     known.add(7, 9, 200.0)
     assert known.take(8) == [(6, 100.0), (8, 200.0)]

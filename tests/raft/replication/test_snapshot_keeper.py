@@ -236,7 +236,7 @@ def test_a_long_turn_does_not_give_the_next_one_more_time_for_slices() -> None:
 
 
 def test_what_was_handed_out_while_a_snapshot_was_written_counts_for_the_next_one() -> None:
-    """Under load that is more than the snapshot. Not counted, it would lie in the log for ever so long."""
+    """Under load that is more than the snapshot. Not counted, it would lie in the log forever so long."""
     bench = Bench()
     snapshots = bench.core.snapshots
     before = snapshots.log_bytes

@@ -104,7 +104,7 @@ class Meetings:
         and below those of the next restore."""
         machine, founding = node.machine.inner, node.data.founding
         is_due = founding is not None and founding.root.index and founding not in self._raised
-        if not is_due or machine.numbering.awaits_raise or machine.applied_index <= founding.root.index:
+        if not is_due or machine.numbering.awaits_bump or machine.applied_index <= founding.root.index:
             return
         self._raised.add(founding)
         self._cluster.trace.say(node.name, "revision raised", f"to={machine.revision}")

@@ -92,7 +92,7 @@ class Archive:
         machine, era = leader.machine.inner, leader.era
         term = leader.core.log.term_at(machine.applied_index)
         before = era if self._saved is None else self._saved.era
-        is_ready = term and machine.cluster_version == CLUSTER_VERSION and not machine.numbering.awaits_raise
+        is_ready = term and machine.cluster_version == CLUSTER_VERSION and not machine.numbering.awaits_bump
         if is_ready and before in (era, era.restored_from):
             if before is not era:
                 self._successors[before.cluster_id] = f"{era.cluster_id:016x}"

@@ -16,7 +16,7 @@ import { differenceView, valueView } from "./values.js";
 const LOCK = "this key belongs to a lock, so it cannot be changed here";
 // A request has at most 1.5 MiB. That of an edit names its key twice, and has a message.
 const MAX_BYTES = 1_572_864 - 512;
-const TTL_GONE = "The TTL of this key is gone. If you save the key now, it stays for ever.";
+const TTL_GONE = "The TTL of this key is gone. If you save the key now, it stays forever.";
 const MAX_BEFORE = 100_000; // characters of a former value that is sent only to tell the format
 
 /** `lease` is that of the version on the page, which may be gone by now. */

@@ -11,7 +11,7 @@ import { addressOf, keyText, query, userText, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
 const COLUMNS = [["Name", "keys"], ["Held by", "keys"], ["User"], ["Since"], ["Waiting", "number"]];
-const QUEUE_COLUMNS = [
+const LINE_COLUMNS = [
   ["Place"], ["Who", "keys"], ["User"], ["Since"], ["Token", "number"], ["Lease", "number"], ["Key", "keys"],
 ];
 const HINT = "Parties and barriers look like locks here, but let in more than the first.";
@@ -54,7 +54,7 @@ function freeButton(name, { token, says, lease }, holders) {
     notes: [
       make("p", {},
         says && ["Its holder is ", make("bdi", {}, valueText(says)), ". "],
-        holders > 1 ? "The other readers keep the lock." : "The next in the queue gets the lock."),
+        holders > 1 ? "The other readers keep the lock." : "The next in the line gets the lock."),
       make("p", { class: "refusal" }, "If the holder still runs, it may work on until it notices the loss. Stop it first if you can."),
     ],
     action: "Free the lock",
@@ -85,7 +85,7 @@ function oneLock(answer) {
     ],
   });
   return [
-    table("Queue", hasActions ? [...QUEUE_COLUMNS, ["Action"]] : QUEUE_COLUMNS, contenders.map(row)),
+    table("Line", hasActions ? [...LINE_COLUMNS, ["Action"]] : LINE_COLUMNS, contenders.map(row)),
     lock.count > contenders.length && make("p", { class: "quiet" }, `These are the first ${count(contenders.length)} of ${count(lock.count)}.`),
   ];
 }

@@ -291,10 +291,10 @@ def test_other_keys_and_other_clusters_are_named() -> None:
 def test_it_knows_what_to_do_about_every_alarm() -> None:
     for name in ALARMS:
         found = findings(seen(1, alarms=(Alarm(name, "n2", "text", 5),)))
-        assert found[-1].check == "alarm" and "later version" not in found[-1].remedy
+        assert found[-1].check == "alarm" and "later release" not in found[-1].remedy
         assert "{" not in found[-1].remedy
     newer = findings(seen(1, alarms=(Alarm("new", "n2", "text", 5),)))
-    assert "later version" in newer[-1].remedy
+    assert "later release" in newer[-1].remedy
 
 
 @pytest.mark.parametrize(
@@ -357,8 +357,8 @@ def test_an_expected_archive_is_missed_and_its_ages_are_shown(lag_ms, archive, r
 @pytest.mark.parametrize(
     ("far", "said"),
     [
-        (SOUND._replace(lag_ms=120_000), "/far: the continuous backup is 2 minutes behind"),
-        (SOUND, "/far: a continuous backup is expected"),
+        (SOUND._replace(lag_ms=120_000), "/far: the archive is 2 minutes behind"),
+        (SOUND, "/far: an archive is expected"),
         (SOUND._replace(is_of_lost_cluster=True), "snapshot forget /far"),
     ],
 )
@@ -366,7 +366,7 @@ def test_a_sound_archive_does_not_hide_one_that_has_stopped(far, said):
     rows = SOUND._replace(lag_ms=900), far._replace(name="/far")
     restarted = tuple(row._replace(lag_ms=0) for row in rows)
     found, text = lines("archive", seen(1, rules=4, archives=restarted), seen(2, rules=4, archives=rows))
-    assert found == {WARNING} and said in text and "/archive: the continuous backup is 0.9 s" in text
+    assert found == {WARNING} and said in text and "/archive: the archive is 0.9 s" in text
 
 
 @pytest.mark.parametrize(("key_id", "said"), [("", "; not encrypted"), ("ab" * 8, f"the key {'ab' * 8}")])

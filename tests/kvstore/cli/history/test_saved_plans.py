@@ -44,7 +44,7 @@ def test_any_plan_comes_back_and_damage_raises_nothing_but_a_value_error(seed):
 def test_a_file_of_format_1_is_read_and_a_later_one_is_refused():
     data = FORMAT_1.read_bytes()
     assert encode(decode(data)).replace(b'"seen": 0, ', b"") == data and len(decode(data).plan.changes) == 8
-    with pytest.raises(ValueError, match="later version"):
+    with pytest.raises(ValueError, match="later release"):
         decode(data.replace(b'"assent_plan": 1', b'"assent_plan": 2'))
 
 

@@ -184,7 +184,7 @@ def test_a_node_leaves_the_socket_file_of_a_living_one_alone(node: Node) -> None
 
 
 def test_a_peer_port_that_is_taken_at_the_first_start_can_be_changed(node: Node) -> None:
-    """Nothing is written down before it is bound: the members would look for the node there for ever."""
+    """Nothing is written down before it is bound: the members would look for the node there forever."""
     with socket.socket() as holder:
         holder.bind(("127.0.0.1", 0))
         holder.listen()

@@ -18,7 +18,7 @@ from tests.kvstore.state_machine.machine_log import Log
 
 
 def test_keys_and_values_count_and_the_past_does_not() -> None:
-    """That has bounds of its own: an alarm that waited for it to be given up could last for ever."""
+    """That has bounds of its own: an alarm that waited for it to be given up could last forever."""
     log = Log()
     log.put(b"key", b"value")
     log.put(b"key", b"longer value")

@@ -173,7 +173,7 @@ def restored(monkeypatch):
     machines = []
 
     def restore(settings, machine, *_):
-        machine.await_raise()
+        machine.await_bump()
         machines.append(machine)
         return 0
 
@@ -201,7 +201,7 @@ def test_the_raise_waits_with_an_alarm_at_one_clock_against_one(restored, wrong,
     cluster.dates[wrong] = DATE + seconds
     leader = cluster.leader()
     cluster.run(5)
-    assert restored[0].numbering.awaits_raise and ("restore_waits", "") in cluster.alarms(leader)
+    assert restored[0].numbering.awaits_bump and ("restore_waits", "") in cluster.alarms(leader)
     if remedy == "start the third":
         cluster.start("n3")
     else:

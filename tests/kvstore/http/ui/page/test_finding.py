@@ -77,7 +77,7 @@ def test_all_readers_before_a_writer_hold_a_lock_and_each_can_be_freed(site, olg
     [row] = [row for row in rows_of(olga, "Locks and elections") if row[0] == "/locks/books"]
     assert (row[1], row[4]) == ("2 readers", "2")
     olga.click("2 readers")
-    assert [row[0] for row in rows_of(olga, "Queue")] == ["holds it", "holds it", "3", "4"]
+    assert [row[0] for row in rows_of(olga, "Line")] == ["holds it", "holds it", "3", "4"]
     olga.click("Free the lock", "tbody tr:nth-child(2)")
     olga.sees("other readers keep the lock")
     olga.click("Free the lock")

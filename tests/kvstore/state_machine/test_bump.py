@@ -14,7 +14,7 @@ from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.state_machine.machine_log import Log
 
 
-def raise_to(log: Log, revision: int) -> list[object]:
+def bump_to(log: Log, revision: int) -> list[object]:
     [result] = log.apply(raise_revision_body(0, 0, 0, revision))
     found: list[object] = result
     return found
@@ -26,7 +26,7 @@ def test_records_stay_as_they_are_and_the_next_change_follows_the_new_revision()
     log.put(b"a", b"2")
     log.put(b"gone")
     log.apply(protocol.delete_body(0, 0, 0, b"gone"))
-    assert raise_to(log, 1_000_000) == [protocol.OK, 1_000_000]
+    assert bump_to(log, 1_000_000) == [protocol.OK, 1_000_000]
     assert log.ask(protocol.range_body(b"\x00", b"\x00"))[1:] == [
         1_000_000,
         1,
@@ -41,7 +41,7 @@ def test_records_stay_as_they_are_and_the_next_change_follows_the_new_revision()
 def test_the_past_is_forgotten() -> None:
     log = Log()
     log.put(b"a", b"1")
-    raise_to(log, 50)
+    bump_to(log, 50)
     log.put(b"a", b"2")
     assert log.ask(protocol.range_body(b"a", revision=2))[::2] == [protocol.COMPACTED, 50]
     history = log.ask(protocol.watch_history_body(b"a", start_revision=50))
@@ -53,18 +53,18 @@ def test_a_store_that_is_already_there_is_left_alone() -> None:
     log = Log()
     for number in range(5):
         log.put(b"a", b"%d" % number)
-    assert raise_to(log, 6) == raise_to(log, 2) == [protocol.OK, 6]
+    assert bump_to(log, 6) == bump_to(log, 2) == [protocol.OK, 6]
     assert log.ask(protocol.range_body(b"a", revision=2))[4][0][1] == b"0"
 
 
 def test_a_store_with_too_many_keys_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(state_machine, "MAX_RAISED_KEYS", 2)
+    monkeypatch.setattr(state_machine, "MAX_BUMPED_KEYS", 2)
     log = Log()
     for key in (b"a", b"b"):
         log.put(key)
-    assert raise_to(log, 10)[0] == protocol.OK
+    assert bump_to(log, 10)[0] == protocol.OK
     log.put(b"c")
-    assert raise_to(log, 20)[0] == protocol.TOO_LARGE
+    assert bump_to(log, 20)[0] == protocol.TOO_LARGE
     assert log.machine.revision == 11
 
 
@@ -74,7 +74,7 @@ def test_a_snapshot_that_is_being_read_and_one_of_later_are_whole() -> None:
         log.put(b"%d" % (number % 7), b"x" * 3000)
     before = log.machine.snapshot()
     begun = next(before)
-    raise_to(log, 5000)
+    bump_to(log, 5000)
     log.put(b"0", b"new")
     for snapshot, revision in (([begun, *before], 101), (log.machine.snapshot(), 5001)):
         restored = Log()
@@ -90,7 +90,7 @@ def test_leases_keep_their_keys() -> None:
     log = Log()
     log.apply(grant_body(0, 0, 0, 60, 7))
     log.apply(protocol.put_body(0, 0, 0, b"a", b"", lease=7))
-    raise_to(log, 90)
+    bump_to(log, 90)
     assert log.apply(revoke_body(0, 0, 0, 7)) == [[protocol.OK, 91, 1]]
 
 

@@ -1,6 +1,6 @@
-"""Lets the first leader of a restored cluster propose the raise of its revision.
+"""Lets the first leader of a restored cluster propose the bump of its revision.
 
-Knows the state machine and the time of day. `kvstore/state_machine/numbering.py` explains the raise.
+Knows the state machine and the time of day. `kvstore/state_machine/numbering.py` explains the bump.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 
-from kvstore.protocol.leases import raise_restored_body
+from kvstore.protocol.leases import bump_restored_body
 from kvstore.protocol.member_notes import note_of
 from kvstore.protocol.remedies import AlarmCause
 from kvstore.state_machine.numbering import ETCD_BUMP, estimated_revision, revision_by_clock
@@ -26,7 +26,7 @@ def noted_bump(snapshot: SnapshotMeta | None, name: str) -> int:
     return note_of(Configuration.decode(snapshot.configuration).addresses.get(name, "")).bump
 
 
-class RaiseAfterRestore:
+class BumpAfterRestore:
     """Implements raft's Housekeeper; owned by one applier. With a `bump`, it asks no clock."""
 
     def __init__(self, machine: StoreMachine, unix_time: Callable[[], float | None], bump: int = 0) -> None:
@@ -37,9 +37,9 @@ class RaiseAfterRestore:
         self._has_waited = False  # as a leader
 
     def due_commands(self, now_seconds: float) -> list[bytes]:
-        """Returns the raise until one is applied. Only the first in the log has an effect."""
+        """Returns the bump until one is applied. Only the first in the log has an effect."""
         machine = self._machine
-        if not machine.numbering.awaits_raise:
+        if not machine.numbering.awaits_bump:
             return []
         bump = self._bump or (ETCD_BUMP if machine.history.descent.follows_etcd else 0)
         seconds = 0.0 if bump else self._unix_time()
@@ -57,12 +57,12 @@ class RaiseAfterRestore:
                 "event=raising_revision of_backup=%d to=%d reason=%r remedy=%r",
                 machine.revision,
                 revision,
-                "this clock is wrong, or one was at an earlier restore, so the raise is an estimate",
+                "this clock is wrong, or one was at an earlier restore, so the bump is an estimate",
                 "set the clocks. If the lost cluster got beyond this revision, restore the backup again",
             )
-        return [raise_restored_body(revision)]
+        return [bump_restored_body(revision)]
 
     def causes(self, _: Configuration) -> Iterator[AlarmCause]:
-        if self._has_waited and self._machine.numbering.awaits_raise and self._unix_time() is None:
+        if self._has_waited and self._machine.numbering.awaits_bump and self._unix_time() is None:
             text = "the restored cluster serves nothing until the clocks of most voters agree within 5 s"
             yield AlarmCause("restore_waits", "", text)
