@@ -23,7 +23,7 @@ import zmq
 
 from kvstore.client import AssentError, AsyncClient, Client, Compacted, QuotaExceeded
 from kvstore.client.engine import sockets
-from kvstore.recipes import Cache, Queue, QueueEmpty, Schedule
+from kvstore.recipes import Cache, Counter, Queue, QueueEmpty, RateLimit, Schedule, Semaphore
 from tests.endurance.journal import DONE, OWED, Journal
 from tests.endurance.outsiders import USER, Browser, EtcdClient
 from tests.endurance.times import CALL_SECONDS, LEASE_SECONDS, Times
@@ -169,6 +169,22 @@ def queue(plan: Plan, journal: Journal) -> Iterator[None]:
         yield
 
 
+def recipes(plan: Plan, journal: Journal) -> Iterator[None]:
+    """The limits and expiring keys get new names, so memory stays flat only if the cluster deletes them."""
+    client = connect()
+    numbers = Counter(client, "/app/numbers")
+    slots = Semaphore(client, "/app/slots", 2, ttl_seconds=LEASE_SECONDS)
+    for number in count():
+        with journal.call("counting in a slot"), slots.acquire(wait_seconds=CALL_SECONDS):
+            journal.note(DONE, f"number {numbers.add()}")
+        with journal.call("a turn of a rate limit"):
+            limit = RateLimit(client, f"/app/limits/{plan.name}-{number // 3}", 3, seconds=1)
+            assert limit.acquire(wait_seconds=CALL_SECONDS)
+        with journal.call("a put with a TTL"):
+            client.put(f"/app/codes/{plan.name}-{number}", "", ttl_seconds=LEASE_SECONDS)
+        yield
+
+
 def cache(plan: Plan, journal: Journal) -> Iterator[None]:
     client = connect()
     settings = Cache(client, "/app/settings")
@@ -230,7 +246,20 @@ def web(plan: Plan, journal: Journal) -> Iterator[None]:
         yield
 
 
-BUSY: Final = (keys, watching, running_loop, lock, queue, cache, schedule, kept_path, quota, etcd, web)
+BUSY: Final = (
+    keys,
+    watching,
+    running_loop,
+    lock,
+    queue,
+    recipes,
+    cache,
+    schedule,
+    kept_path,
+    quota,
+    etcd,
+    web,
+)
 # They wake one after the other. Those that meet all nodes are spread, so that one sleeps through each outage.
 IDLE: Final = (keys, stopped_loop, lock, web, closing, running_loop, queue, watching, cache, etcd, kept_path)
 

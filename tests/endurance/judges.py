@@ -66,7 +66,7 @@ class Calls:
 
 
 class Jobs:
-    """No job of a queue, no due time of a schedule and no turn under a lock comes twice."""
+    """No job of a queue, due time of a schedule, turn under a lock or number of a counter comes twice."""
 
     def __init__(self) -> None:
         self.done: dict[str, str] = {}  # by whom
