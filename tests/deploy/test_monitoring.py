@@ -144,6 +144,6 @@ def test_the_runbook_has_the_section_that_each_rule_names() -> None:
         assert anchor in anchors() or anchor == "{{ $labels.name }}", rule["alert"]
 
 
-@pytest.mark.parametrize("name", ["docs/three-machines.md", "deploy/prometheus/alerts.yml"])
+@pytest.mark.parametrize("name", ["docs/deployment.md", "deploy/prometheus/alerts.yml"])
 def test_the_scrape_example_has_the_interval_that_grafana_assumes(name: str) -> None:
     assert "scrape_interval: 15s" in (ROOT / name).read_text(encoding="utf-8")

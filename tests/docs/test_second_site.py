@@ -1,4 +1,4 @@
-"""docs/second-site.md, typed from top to bottom with encrypted nodes. The first site fails, and returns.
+"""The second site of docs/restore.md, typed in order with encrypted nodes. The first site fails, and returns.
 
 The word after the language of a block says where it is typed. Each machine is a folder, and each of its
 addresses a free port on loopback.
@@ -39,7 +39,7 @@ class FirstSite(KeyedCluster):
 class Reader:
     def __init__(self, site: FirstSite, at_end: ExitStack) -> None:
         self.site, self.at_end = site, at_end
-        self.blocks = [block for block in blocks(ROOT / "docs/second-site.md") if block.info[:3] == "sh "]
+        self.blocks = [block for block in blocks(ROOT / "docs/restore.md") if block.info[:3] == "sh "]
         self.addresses = {f"tcp://10.0.0.{name[1]}:7001": at for name, at in site.client_endpoints.items()}
         self.addresses |= {f"tcp://10.0.0.{name[1]}:7101": at for name, at in site.peer_endpoints.items()}
         self.ports = iter(free_ports(12))

@@ -1,6 +1,6 @@
 """Runs the three clients behind HAProxy, while one node at a time fails. Logs of a failure stay.
 
-The clients reach only the balancer, which has the configuration of docs/one-address.md. Each fault is played
+The clients reach only the balancer, which has the configuration of docs/deployment.md. Each fault is played
 without keys and with them. In each, every client runs in each of the `SETUPS` of `haproxy.py`: it holds a
 lock for which a rival waits, writes, and follows a key.
 

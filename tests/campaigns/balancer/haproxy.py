@@ -12,7 +12,7 @@ from tests.harness.waiting import wait_for
 from tests.lab.processes import Supervised
 from tests.lab.run import NODES
 
-PAGE = ROOT / "docs" / "one-address.md"
+PAGE = ROOT / "docs" / "deployment.md"
 IDLE_SECONDS = 30  # in place of the manual's two minutes, which would only make the run longer
 
 

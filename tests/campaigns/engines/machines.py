@@ -1,4 +1,4 @@
-"""Machines in the lab: containers with systemd as process 1, at the addresses of docs/three-machines.md."""
+"""Machines in the lab: containers with systemd as process 1, at the addresses of docs/deployment.md."""
 
 from tests.campaigns.engines import roots
 from tests.campaigns.engines.lab import REPOSITORY, Lab

@@ -1,12 +1,13 @@
 """A reader's shell on some machine, and the lines of a page that the reader types into it."""
 
 import itertools
+import re
 import shlex
 import subprocess
 import tempfile
 
 from tests.docs.excerpts import type_and_compare
-from tests.docs.markdown import blocks
+from tests.docs.markdown import blocks, section
 from tests.harness.waiting import wait_for
 from tests.project.tree import ROOT
 
@@ -20,6 +21,14 @@ def block(page: str, words: str) -> str:
     """Returns the first block of a page, such as "docs/containers.md", that has these words."""
     found = [each.text for each in blocks(ROOT / page) if words in each.text]
     assert found, f"{page} has no block with {words!r}"
+    return found[0]
+
+
+def unit_block(words: str) -> str:
+    """Returns the first block with these words in the manual's section about systemd."""
+    text = section(ROOT / "docs/deployment.md", "systemd")
+    found = [each for each in re.findall(r"(?ms)^```[^\n]*\n(.*?)\n```$", text) if words in each]
+    assert found, f"the section about systemd has no block with {words!r}"
     return found[0]
 
 

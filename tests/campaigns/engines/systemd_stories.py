@@ -1,4 +1,4 @@
-"""The lines of docs/three-machines.md and docs/deployment.md, in a reader's order, on real systemd."""
+"""The lines of docs/deployment.md, in a reader's order, on real systemd."""
 
 import json
 import re
@@ -6,11 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.campaigns.engines.lab import REPOSITORY
 from tests.campaigns.engines.machines import Machine, three_machines, workstation
-from tests.campaigns.engines.shell import block
+from tests.campaigns.engines.shell import block, unit_block
 from tests.docs.markdown import blocks
 from tests.project.tree import LAST_RELEASE, ROOT
 
-GUIDE, PAGE = "docs/three-machines.md", "docs/deployment.md"
+PAGE = "docs/deployment.md"
 DATA, ARCHIVE = "/var/lib/private/assent", "/mnt/backups/assent"
 SECRET = "correct-horse-battery-staple"
 STRICT_CLIENT = """import ssl, urllib.request
@@ -113,7 +113,7 @@ class ThreeMachines:
     def a_reader_follows_the_guide(self):
         self._nodes, self._desk = three_machines(self._lab, self._root), workstation(self._lab)
         self._has_certificate, shown = False, ""
-        for info, text, _ in blocks(ROOT / GUIDE):
+        for info, text, _ in blocks(ROOT / PAGE):
             if info == "sh install":
                 with ThreadPoolExecutor() as threads:
                     at_the_desk = threads.submit(self._desk.run, text.replace("URL", REPOSITORY))
@@ -139,8 +139,8 @@ class ThreeMachines:
         asking = "assent --keys web.key -w json --timeout 120 get /app/greeting"
         before = self._desk.run(asking)
         on_each(self._nodes, "cd ~/assent/source; export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-        self._install(block(PAGE, "-m venv"), "/opt/assent")
-        lines = block(PAGE, "node.toml")
+        self._install(unit_block("-m venv"), "/opt/assent")
+        lines = unit_block("node.toml")
         for node in self._nodes:
             if node.name == "n3":  # it has a disk for the data
                 node.run(f"""mkdir --mode 0700 --parents /var/lib/private /srv/disk {DATA}
@@ -183,13 +183,13 @@ class ThreeMachines:
         self._desk.run(f"""assent put /before {SECRET}
             scp -p backup.key root.key {node.address}:assent/source/""")
         for words in ("/etc/assent/backup.key", "systemd/archive.env", "chown"):
-            node.run(block(PAGE, words))
+            node.run(unit_block(words))
         node.sees(PAGE, "new-key")
         fill_in(node, "archive.env", ARCHIVE=ARCHIVE)
-        edit(node, "assent-archive", block(PAGE, "ReadWritePaths"))
+        edit(node, "assent-archive", unit_block("ReadWritePaths"))
         for unit in ("assent-backup", "assent-archive"):
-            edit(node, unit, block(PAGE, "ASSENT_ENCRYPTION_KEY"))
-            node.run(block(PAGE, f"--now {unit}"))
+            edit(node, unit, unit_block("ASSENT_ENCRYPTION_KEY"))
+            node.run(unit_block(f"--now {unit}"))
             wait_for_line(node, unit, "^saved ")
             node.sees(PAGE, f"--unit {unit}")
         node.run(
@@ -212,9 +212,9 @@ class ThreeMachines:
     def they_restore_the_archive(self):
         on_each(self._nodes[:2], "scp -p 10.0.0.3:/etc/assent/encryption.key /etc/assent/")
         for node in self._nodes:
-            node.run(block(PAGE, "systemd/restore.env"))
+            node.run(unit_block("systemd/restore.env"))
             fill_in(node, "restore.env", ASSENT_RESTORE_FROM=ARCHIVE)
-            edit(node, "assent", block(PAGE, "ASSENT_ENCRYPTION_KEY"))
+            edit(node, "assent", unit_block("ASSENT_ENCRYPTION_KEY"))
         on_each(self._nodes, "systemctl restart assent")
         self._wait_for_all()
         assert self._desk.run("assent get /before; assent get /after").split() == [SECRET] * 2
@@ -255,11 +255,11 @@ def make_keys(machine):
 
 
 def found_a_cluster(machine):
-    machine.run(f"cd source\n{block(PAGE, '-m venv')}")
+    machine.run(f"cd source\n{unit_block('-m venv')}")
     make_keys(machine)
     fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
-    machine.run(block(PAGE, "/etc/assent/ && systemctl enable"))
-    machine.run(f"{block(PAGE, 'cluster init')}\nassent --timeout 120 put /first {SECRET}")
+    machine.run(unit_block("/etc/assent/ && systemctl enable"))
+    machine.run(f"{unit_block('cluster init')}\nassent --timeout 120 put /first {SECRET}")
 
 
 def from_the_last_release(root, lab):
@@ -285,7 +285,7 @@ def from_the_last_release(root, lab):
         return "a node, backups, and an archive in a directory"
 
     def the_new_units_go_on_with_their_data():
-        machine.run(f"cd ~/source\n{block(PAGE, 'try-restart')}")
+        machine.run(f"cd ~/source\n{unit_block('try-restart')}")
         for unit in ("assent", "assent-backup", "assent-archive"):
             machine.run(
                 f"cmp {{deploy/systemd,/etc/systemd/system}}/{unit}.service; systemctl is-active {unit}"
@@ -295,7 +295,7 @@ def from_the_last_release(root, lab):
         return machine.run("assent --version").strip()
 
     def the_node_restores_that_archive():
-        machine.run(block(PAGE, "systemd/restore.env"))
+        machine.run(unit_block("systemd/restore.env"))
         fill_in(machine, "restore.env", ASSENT_RESTORE_FROM=ARCHIVE)
         lose_all_data([machine])
         assert machine.run("assent --timeout 120 get /old; assent get /upgraded").split() == [SECRET] * 2
@@ -325,10 +325,10 @@ def new_cluster(root, lab):
         return "and serves when the data is back"
 
     def its_ports_have_tls_after_a_reboot():
-        machine.run(f"""{block(GUIDE, "openssl req -x509")}
+        machine.run(f"""{block(PAGE, "openssl req -x509")}
             cp ca.pem /etc/assent; cp n1.pem /etc/assent/etcd.pem
             cp -p n1-key.pem /etc/assent/etcd-key.pem""")
-        edit(machine, "assent", f"{block(PAGE, 'ASSENT_ETCD=')}\n{block(PAGE, 'ASSENT_HTTP_EDIT')}")
+        edit(machine, "assent", f"{unit_block('ASSENT_ETCD=')}\n{unit_block('ASSENT_HTTP_EDIT')}")
         fill_in(machine, "node.env", ASSENT_HTTP=f"{machine.address}:7301")
         machine.reboot()
         machine.wait_until(f"curl -fsS --cacert ca.pem https://{machine.address}:7301/readyz")
@@ -346,12 +346,12 @@ def new_cluster(root, lab):
             "s3fs",
             "systemd/restore.env",
         ):
-            machine.run(block(PAGE, words))
+            machine.run(unit_block(words))
         machine.wait_until("test -s /run/bucket.env")
         machine.run("""tee --append /etc/assent/{archive,restore}.env < /run/bucket.env
             while read -r line; do export "$line"; done < /run/bucket.env
             export ARCHIVE=s3://backups/assent""")
-        machine.run(block(PAGE, "--now assent-archive"))
+        machine.run(unit_block("--now assent-archive"))
         wait_until_archived(machine, "/last")
         lose_all_data([machine])
         assert machine.run("assent --timeout 120 get /first; assent get /last").split() == [SECRET] * 2
@@ -383,7 +383,7 @@ class BackupKey:
         machine = self._machine
         machine.run(f"""systemctl stop {BACKUP}
             rm --recursive --force {BACKUP_KEY} /etc/systemd/system/{BACKUP}.service.d
-            chown root: /etc/assent; chmod 0755 /etc/assent\n{block(PAGE, BACKUP_KEY)}\n{layout}""")
+            chown root: /etc/assent; chmod 0755 /etc/assent\n{unit_block(BACKUP_KEY)}\n{layout}""")
         edit(machine, BACKUP, f"[Service]\n{drop_in}")
         machine.run(f"systemctl start {BACKUP}")
         start = this_start(machine, BACKUP)
@@ -393,7 +393,7 @@ class BackupKey:
     def the_layout_of_the_page_needs_no_copy(self):
         found_a_cluster(self._machine)
         for words in ("user add", BACKUP_KEY, f"--now {BACKUP}"):
-            self._machine.run(block(PAGE, words))
+            self._machine.run(unit_block(words))
         assert not self._takes_the_copy()
         assert_that_systemd_took_every_line(self._machine)
         return self._machine.run("systemctl --version").splitlines()[0]

@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 
 from tests.campaigns.engines import roots
-from tests.campaigns.engines.shell import COMMAND_SECONDS, block
+from tests.campaigns.engines.shell import COMMAND_SECONDS, unit_block
 from tests.deploy import dockerfile
 from tests.project.tree import ROOT
 
@@ -52,7 +52,7 @@ def make(system: Path, wheels: Path, kubelet: Path) -> None:
     _run(
         "chroot root env -i -C /source PATH=/usr/sbin:/usr/bin PIP_{QUIET,NO_INDEX}=1 "
         "PIP_FIND_LINKS=/wheels sh -e",
-        given=block("docs/deployment.md", "-m venv"),
+        given=unit_block("-m venv"),
     )
     _add_images()
     _run(f"""ssh-keygen -q -t ed25519 -N '' -f id; mv id.pub root/root/.ssh/authorized_keys

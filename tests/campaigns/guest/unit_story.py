@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.campaigns.engines.shell import block
+from tests.campaigns.engines.shell import unit_block
 from tests.campaigns.guest import load
 from tests.campaigns.guest.machine import ADDRESS, ELECTION_TIMEOUT_MS, HEARTBEAT_INTERVAL_MS, SLOW_SECONDS
 
@@ -33,7 +33,7 @@ class Unit:
         guest = self._guest
         guest.run("cat >> /etc/assent/node.env", given=SETTINGS.encode())
         guest.run(f"""cd /source; assent keys new --endpoints tcp://{ADDRESS}:7001
-            {block("docs/deployment.md", "/etc/assent/ && systemctl enable")}
+            {unit_block("/etc/assent/ && systemctl enable")}
             {ASSENT} cluster init
             mkfs.xfs -q /dev/vdb; mount /dev/vdb /mnt; sync""")
         Path("root.key").touch(0o600)
