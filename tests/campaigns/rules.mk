@@ -54,7 +54,7 @@ campaign-service: $(VENV)/.test
 	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST) && exit $$failed
 
 ## [FIRST=1] [MINUTES=15] Outages of any length and restarts behind a long log, with real nodes: no lease
-## ends early or lives for ever, no job is lost, and no node serves its past
+## ends early or lives forever, no job is lost, and no node serves its past
 campaign-outages: $(VENV)/.test
 	$(BIN)/python -m tests.lab.outages --minutes $(or $(MINUTES),15) --seed $(FIRST)
 

@@ -100,7 +100,7 @@ def alarms(page):
             if (seconds := remedy.alarm_after_seconds) is not None:
                 headline = remedy.title.format(subject="`watches`" if name == "limit_near" else "n2")
                 after = f"{seconds:g} s" if seconds else "at once"
-                yield f"[{name}](../operations.md#{name})", headline, after
+                yield f"[{name}](#{name})", headline, after
 
     return with_table(page, "| alarm | headline | is raised after |", rows)
 
@@ -183,13 +183,13 @@ def _rule(row):
 
 
 FILES = {
-    "docs/campaigns.md": last_runs,
+    "tests/campaigns/qualify/README.md": last_runs,
     "docs/cli.md": commands,
     "docs/reference/exit-codes.md": codes,
     "docs/reference/metrics.md": metrics,
     "docs/configuration.md": configuration,
     "docs/protocol.md": protocol,
-    "docs/reference/alarms.md": alarms,
+    "docs/operations.md": alarms,
     "deploy/helm/values.schema.json": schema,
 }
 

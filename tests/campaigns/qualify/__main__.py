@@ -22,7 +22,7 @@ CLEAN_UP_SECONDS = 120
 
 def commit():
     """A plus says that files differ from the commit, apart from the results."""
-    status = ["git", "status", "--porcelain", "--", f":!*/{runs.RECORD.name}", ":!docs/campaigns.md"]
+    status = ["git", "status", "--porcelain", "--", f":!*/{runs.RECORD.name}", ":!*/qualify/README.md"]
     head = subprocess.check_output(["git", "rev-parse", "--short=8", "HEAD"], cwd=ROOT, text=True)
     return head.strip() + "+" * bool(subprocess.check_output(status, cwd=ROOT))
 

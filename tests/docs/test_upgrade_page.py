@@ -1,4 +1,4 @@
-"""The page on compatibility names what the test of the released interface checks."""
+"""The page on upgrades names what the test of the released interface checks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from tests.docs.markdown import ROOT, section
 from tests.golden.interface import MODULES
 
-PAGE = ROOT / "docs" / "compatibility.md"
+PAGE = ROOT / "docs" / "upgrade.md"
 
 
 def test_the_table_has_the_modules_whose_interface_is_recorded() -> None:
