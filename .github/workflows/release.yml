@@ -1,4 +1,4 @@
-# Publishes package, image and chart at a tag. docs/releasing.md says what must be set up before.
+# Publishes package, image and chart at a tag. docs/testing.md says what must be set up before.
 name: Release
 
 on:

@@ -1,4 +1,4 @@
-"""Starts Assent as docs/three-machines.md describes, and etcd likewise, and reads their processor time.
+"""Starts Assent as docs/deployment.md describes, and etcd likewise, and reads their processor time.
 
 Knows the command lines of both. Every setting that is not an address or a file keeps its default.
 """
