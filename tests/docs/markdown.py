@@ -40,6 +40,12 @@ def section(path: Path, heading: str) -> str:
     return found
 
 
+def blocks_below(path: Path, *headings: str) -> list[Block]:
+    """The fenced blocks of the sections whose `##` headings begin with these words."""
+    text = "".join(section(path, heading) for heading in headings)
+    return [block for block in blocks(path) if f"```{block.info}\n{block.text}\n```" in text]
+
+
 def table(path: Path, first_column: str) -> str:
     """The table whose first column has this title."""
     text = path.read_text(encoding="utf-8")

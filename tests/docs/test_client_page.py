@@ -1,4 +1,4 @@
-"""docs/client.md: its code runs, from top to bottom."""
+"""docs/client.md and docs/history.md: their code runs, from top to bottom."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment, undocumented
 from tests.harness.process_cluster import ProcessCluster
 
-PAGE = ROOT / "docs" / "client.md"
-
 
 @pytest.mark.full
-def test_its_code_runs(tmp_path: Path) -> None:
-    code = "\n".join(block.text for block in blocks(PAGE) if block.info == "python")
+@pytest.mark.parametrize("page", ["client.md", "history.md"])
+def test_its_code_runs(page: str, tmp_path: Path) -> None:
+    code = "\n".join(block.text for block in blocks(ROOT / "docs" / page) if block.info == "python")
+    assert "assert " in code
     with ProcessCluster(tmp_path) as cluster:
         done = subprocess.run(
             [sys.executable, "-c", undocumented(code, cluster)],

@@ -1,4 +1,4 @@
-"""The guides: the tutorial, the tables for users of other stores, and the page on actors. Their code runs."""
+"""The guides: the tour's service, the tables for users of other stores, and the actors. Their code runs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from kvstore.testing.ports import free_ports
-from tests.docs.markdown import ROOT, blocks
+from tests.docs.markdown import ROOT, blocks, blocks_below
 from tests.docs.tour import COMMAND_SECONDS, environment, shape
 from tests.harness.process_cluster import ProcessCluster
 from tests.harness.waiting import wait_for
@@ -37,7 +37,7 @@ def code_of(page):
 
 @pytest.mark.full
 def test_two_processes_of_actors_talk():
-    code = code_of(DOCS / "actors.md")
+    [code] = [block.text for block in blocks_below(DOCS / "reference" / "raft.md", "Actors")]
     ports = iter(free_ports(2))
     command = [sys.executable, "-c", re.sub(r":780[12]", lambda _: f":{next(ports)}", code)]
     with subprocess.Popen([*command, "n1", "n2"], cwd=ROOT) as greeter:
@@ -64,7 +64,7 @@ def test_the_code_for_users_of_other_systems_runs():
 
 
 class Reader:
-    """Follows the tutorial, in a folder with its programs."""
+    """Follows the tour, in a folder with its programs."""
 
     def __init__(self, folder, cluster):
         self.folder = folder
@@ -89,12 +89,12 @@ class Reader:
 
 
 @pytest.mark.full
-def test_the_tutorial_shows_what_it_says(tmp_path):
-    page = DOCS / "tutorial.md"
+def test_the_first_service_shows_what_the_tour_says(tmp_path):
+    page = DOCS / "tour.md"
     service, caller = (block.text for block in blocks(page) if block.info == "python")
     (tmp_path / "greeter.py").write_text(service, encoding="utf-8")
     (tmp_path / "caller.py").write_text(caller, encoding="utf-8")
-    shown = "\n".join(block.text for block in blocks(page) if block.info == "console")
+    shown = "\n".join(block.text for block in blocks(page) if block.info == "console service")
     parts = [part.partition("\n") for part in re.split(r"^\$ ", shown, flags=re.MULTILINE)[1:]]
     (configure, revision), *others = [(command, expected) for command, _, expected in parts]
     assert len(others) == 3

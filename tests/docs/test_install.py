@@ -1,4 +1,4 @@
-"""The tutorial's commands that install Assent from a clone, with the pip that comes with this Python."""
+"""The tour's commands that install Assent from a clone, with the pip that comes with this Python."""
 
 from __future__ import annotations
 
@@ -33,9 +33,7 @@ def test_the_install_line_works_as_written(tmp_path: Path) -> None:
     (clone / "pyproject.toml").write_text(PROJECT)
     (clone / "backend.py").write_text(BACKEND)
     environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PIP_NO_INDEX": "1"}
-    [commands] = [
-        block.text for block in blocks(ROOT / "docs" / "tutorial.md") if "pip install" in block.text
-    ]
+    [commands] = [block.text for block in blocks(ROOT / "docs" / "tour.md") if "pip install" in block.text]
     script = commands.partition("assent up")[0]
     ended = subprocess.run(
         ["sh", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300

@@ -17,7 +17,7 @@ from kvstore.gateway.refusals import CAUSES
 from kvstore.testing.ports import free_ports
 from raft.actor_messages import Reason
 from raft.proposer.commands_in_flight import Abandonment
-from tests.docs.markdown import ROOT, blocks, table
+from tests.docs.markdown import ROOT, blocks_below, table
 
 GUIDE = ROOT / "docs" / "library.md"
 REFERENCE = ROOT / "docs" / "reference" / "raft.md"
@@ -26,7 +26,7 @@ REFERENCE = ROOT / "docs" / "reference" / "raft.md"
 @pytest.mark.full
 def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     ports = iter(free_ports(3))
-    first, *others = [block for block in blocks(GUIDE) if block.info == "python"]
+    first, *others = blocks_below(GUIDE, "A class in three", "Rules for", "Test it")
     program = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{next(ports)}", first.text)
     (tmp_path / "stock.py").write_text(program, encoding="utf-8")
     assert typed_into_three_processes(tmp_path, "tea") == ["1\n", "2\n", "3\n"]
@@ -35,7 +35,19 @@ def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
 
 @pytest.mark.full
 def test_the_snippets_of_the_reference_run(tmp_path: Path) -> None:
-    assert run_blocks(list(blocks(REFERENCE)), tmp_path) == ""
+    assert run_blocks(blocks_below(REFERENCE, "A state machine", "A storage or transport"), tmp_path) == ""
+
+
+@pytest.mark.full
+def test_the_snippets_on_deploying_run(tmp_path: Path) -> None:
+    ports = iter(free_ports(2))
+    [stock] = blocks_below(GUIDE, "A class in three")
+    (tmp_path / "stock.py").write_text(stock.text, encoding="utf-8")
+    code = "\n".join(block.text for block in blocks_below(GUIDE, "Deploy"))
+    code = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{next(ports)}", code)
+    (tmp_path / "deploy.py").write_text(f"from stock import Stock\n{code}", encoding="utf-8")
+    run(tmp_path / "deploy.py")
+    assert list(tmp_path.glob("n1/before-recovery-*"))
 
 
 def run_blocks(snippets, folder: Path) -> str:
@@ -49,9 +61,8 @@ def run_blocks(snippets, folder: Path) -> str:
 
 
 @pytest.mark.full
-def test_the_page_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None:
-    pages = GUIDE.with_name("library-releases.md"), REFERENCE.with_name("classes.md")
-    code = "\n\n".join(block.text for page in pages for block in blocks(page))
+def test_the_section_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None:
+    code = "\n\n".join(block.text for block in blocks_below(GUIDE, "Change the class"))
     (tmp_path / "seats.py").write_text(code, encoding="utf-8")
     tests = re.findall(r"^def (test_\w+)", code, re.MULTILINE)
     (tmp_path / "run.py").write_text("import seats\n" + "".join(f"print(seats.{name}())\n" for name in tests))
@@ -61,6 +72,7 @@ def test_the_page_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None
 
 
 NEW_COUNTER = """
+import pytest
 from seats import *
 from raft.rehearsal import NotDeterministic
 
@@ -96,7 +108,7 @@ def run(script: Path) -> str:
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=90,
     )
     assert done.returncode == 0, done.stderr
     return done.stdout

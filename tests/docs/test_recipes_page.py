@@ -1,4 +1,4 @@
-"""The pages of recipes: the code of each runs, from top to bottom."""
+"""docs/recipes.md: its code runs, from top to bottom."""
 
 from __future__ import annotations
 
@@ -12,22 +12,10 @@ import pytest
 from tests.docs.markdown import ROOT, blocks
 from tests.kvstore.recipes.timed_cluster import TimedCluster
 
-DOCS = ROOT / "docs"
-
 
 @pytest.mark.full
-@pytest.mark.parametrize(
-    "name",
-    [
-        "recipes",
-        *(f"recipes/{name}" for name in ("locks", "queues", "groups", "cache", "schedules", "settings")),
-    ],
-)
-def test_its_code_runs(name):
-    shown = list(blocks(DOCS / f"{name}.md"))
-    if name == "recipes/settings":  # the reference continues its example
-        shown += blocks(DOCS / "reference/recipes.md")
-    code = "\n".join(block.text for block in shown if block.info == "python")
+def test_its_code_runs():
+    code = "\n".join(block.text for block in blocks(ROOT / "docs" / "recipes.md") if block.info == "python")
     assert "assert " in code
     with TimedCluster() as cluster:
         done = subprocess.run(

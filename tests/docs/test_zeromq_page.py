@@ -16,8 +16,6 @@ from tests.docs.tour import COMMAND_SECONDS, environment
 from tests.docs.zeromq_programs import EXAMPLE, PAGE, pointed_at
 from tests.harness.process_cluster import ProcessCluster
 
-REFERENCE = ROOT / "docs" / "reference" / "json.md"
-
 
 def programs(page=PAGE):
     return [block.text + "\n" for block in blocks(page) if block.info == "python"]
@@ -48,7 +46,7 @@ def running(name, code, cluster):
 
 
 def test_the_table_has_every_field():
-    lines = section(REFERENCE, "Operations").splitlines()
+    lines = section(PAGE, "Operations").splitlines()
     rows = [line.split("|")[1:4] for line in lines if line.startswith("| `")][1:]
     documented = [[re.findall(r"`(\w+)`", cell) for cell in row] for row in rows]
     assert documented == [[[op], required, optional] for op, (_, required, optional) in OPERATIONS.items()]

@@ -2,7 +2,7 @@
 
 The documented ports are replaced by those of the nodes on the way in, and back again in what comes out.
 Blocks marked `varies` show what depends on chance: which node leads, terms, indexes. They are compared by
-shape.
+shape. Those marked `service` need the tour's own programs, so test_guides.py types them.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def steps(pages: Sequence[Path]) -> list[Step]:
     found = []
     for page in pages:
         for block in blocks(page):
-            if block.info.split()[:1] == ["console"]:
+            if block.info.split()[:1] == ["console"] and "service" not in block.info:
                 found += list(_steps_of(page, block))
     return found
 

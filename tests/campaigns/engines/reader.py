@@ -7,7 +7,7 @@ from tests.campaigns.engines.lab import REPOSITORY, Lab
 from tests.campaigns.engines.shell import Shell, block
 from tests.project.tree import ROOT
 
-TUTORIAL, PAGE = "docs/tutorial.md", "docs/containers.md"
+TOUR, PAGE = "docs/tour.md", "docs/containers.md"
 DOCKERFILE = ROOT / "deploy/container/Dockerfile"
 # The base image offers this release of a library, too. A build that ignores constraints.txt takes it.
 NEWER_LIBRARY = """mkdir json5-999.dist-info && cd json5-999.dist-info
@@ -18,11 +18,11 @@ NEWER_LIBRARY = """mkdir json5-999.dist-info && cd json5-999.dist-info
 
 
 def reader(lab: Lab) -> Shell:
-    """Returns a shell in a clone, with `assent` installed as the tutorial says, and with the base image."""
+    """Returns a shell in a clone, with `assent` installed as the tour says, and with the base image."""
     shell = lab.shell()
     if shell.attempt("test -d assent").returncode:
         _make_base_image(lab)
-        *installing, _ = block(TUTORIAL, "pip install").splitlines()  # the last line would run nodes
+        *installing, _ = block(TOUR, "pip install").splitlines()  # the last line would run nodes
         shell.run(f"git clone {REPOSITORY} assent")
         shell.run("\n".join(installing))
     shell.run(". venv/bin/activate && cd assent")

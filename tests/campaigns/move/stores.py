@@ -1,4 +1,4 @@
-"""What the stories of a move share: an address that changes its store, and the commands of docs/move.md."""
+"""What the stories of a move share: an address that changes its store, and the commands of docs/etcd.md."""
 
 from __future__ import annotations
 

@@ -15,13 +15,10 @@ from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import undocumented
 
 DOCS = ROOT / "docs"
-GUIDES = [DOCS / "client.md", DOCS / "recipes.md", *sorted(DOCS.glob("recipes/*.md"))]
 EXAMPLES = {
-    page.relative_to(DOCS).as_posix(): [block.text for block in blocks(page) if block.info == "python"]
-    for page in [*GUIDES, DOCS / "reference/recipes.md"]
-    if "```python" in page.read_text(encoding="utf-8")
+    page: [block.text for block in blocks(DOCS / page) if block.info == "python"]
+    for page in ("client.md", "recipes.md", "history.md")
 }
-EXAMPLES["recipes/settings.md"] += EXAMPLES.pop("reference/recipes.md")  # which continues that example
 # Node.js cannot write to a pipe of Linux, so Python passes its lines on.
 RELAY = """
 import subprocess, sys

@@ -27,7 +27,7 @@ NEED_POSIX = "forked_in_c.py", "inherited_lock.py", "preloading_server.py", "uvl
 
 def rows() -> list[str]:
     """The first cells of the table."""
-    page = ROOT.joinpath("docs", "reference", "client-cases.md").read_text(encoding="utf-8")
+    page = ROOT.joinpath("docs", "client.md").read_text(encoding="utf-8")
     section = page.partition("\n## In real programs\n")[2].partition("\n## ")[0]
     return re.findall(r"^\| (.+?) \|", section, re.MULTILINE)[1:]
 
