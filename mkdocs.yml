@@ -40,7 +40,6 @@ plugins:
           options:
             docstring_style: null
             docstring_section_style: list
-            extensions: [docs/borrowed_methods.py]
             filters: ["!^_", "!^lowlevel$"]
             heading_level: 2
             inherited_members: true

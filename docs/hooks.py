@@ -9,12 +9,17 @@ from typing import Any
 def on_page_markdown(markdown: str, page: Any, **_: object) -> str:
     """Gives each class of the client's reference a heading, and each error its bases.
 
+    A class for asyncio shows no methods, because they stand at its blocking twin.
     Also leaves only the language after an opening fence: tests of the documentation read the other words.
     """
     show_bases = page.file.src_uri.endswith("client/errors.md")
     heading = "show_root_heading: true, show_root_full_path: false"
-    options = f"    options: {{{heading}, show_bases: {show_bases}}}"
-    markdown = re.sub(r"^::: kvstore\.client\.\w+$", rf"\g<0>\n{options}", markdown, flags=re.MULTILINE)
+
+    def with_options(found: re.Match[str]) -> str:
+        members = ", members: false, inherited_members: false" if found[1].startswith("Async") else ""
+        return f"{found[0]}\n    options: {{{heading}, show_bases: {show_bases}{members}}}"
+
+    markdown = re.sub(r"^::: kvstore\.client\.(\w+)$", with_options, markdown, flags=re.MULTILINE)
     return re.sub(r"^(```\w+) .*$", r"\1", markdown, flags=re.MULTILINE)
 
 

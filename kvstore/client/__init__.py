@@ -13,7 +13,7 @@ Their methods return the other classes here. Each error of Assent is an `AssentE
 # exception is `ops/snapshot.py`, which knows the snapshot formats in order to check what it receives.
 #
 # `blocking/` and `aio/` hold the two clients, and the files beside them hold the code that both share. Begin
-# with `methods.py` for a method, or with `engine/core.py` for what happens to a request.
+# with `ops/methods.py` for a method, or with `engine/core.py` for what happens to a request.
 #
 # Apart from errors and the common results, each name is imported when it is first used, so that a program
 # loads only the client that it uses, and a short command starts quickly.

@@ -80,7 +80,7 @@ class Change(NamedTuple):
         return not self.lease or any(event.is_delete or event.lease != self.lease for event in batch.events)
 
 
-class FaceStep(ABC):
+class CustomStep(ABC):
     """A custom step, with `block()` for the blocking client and `wait()` for the asyncio client."""
 
     __slots__ = ()
@@ -93,5 +93,5 @@ class FaceStep(ABC):
 
 
 Result = TypeVar("Result")
-Step: TypeAlias = "Call | Ask | Begin | Send | Finish | Sleep | Change | FaceStep"
+Step: TypeAlias = "Call | Ask | Begin | Send | Finish | Sleep | Change | CustomStep"
 Steps: TypeAlias = Generator[Step, Any, Result]

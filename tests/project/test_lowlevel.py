@@ -11,7 +11,8 @@ import pytest
 from tests.project.tree import python_files, source
 
 CLIENT = Path("kvstore/client")
-FACES = [CLIENT / face / name for face in ("blocking", "aio") for name in ("client.py", "requester.py")]
+PARTS = [CLIENT / folder / name for folder in ("blocking", "aio") for name in ("client.py", "requester.py")]
+PARTS += [CLIENT / "base.py", CLIENT / "ops/methods.py"]
 # These have private members of their own with the same names.
 NO_CLIENTS = ("self", "super()", "recipe", "registration")
 
@@ -20,7 +21,7 @@ NO_CLIENTS = ("self", "super()", "recipe", "registration")
 def private_members() -> frozenset[str]:
     """The private methods and attributes of both clients."""
     names = set()
-    for node in (node for path in FACES for node in ast.walk(ast.parse(source(path)))):
+    for node in (node for path in PARTS for node in ast.walk(ast.parse(source(path)))):
         match node:
             case ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.Attribute(ast.Name("self"), name):
                 names.add(name)

@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from kvstore.client.arguments import Seconds
+from kvstore.client.lowlevel import BaseLowLevel
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
@@ -21,48 +22,13 @@ from kvstore.protocol.limits import Bound
 if TYPE_CHECKING:
     import socket
 
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.engine.links import Links
+    from kvstore.client.aio.client import AsyncClient  # noqa: F401 - the base class names it
     from kvstore.client.engine.watches import Watches
     from kvstore.system.key_files import ClientKeys
 
 
-class AsyncLowLevel:
-    """A view of one client. It has no state of its own."""
-
-    __slots__ = ("_client",)
-
-    def __init__(self, client: AsyncClient) -> None:
-        self._client = client
-
-    @property
-    def timeout_seconds(self) -> float:
-        """The timeout of a call that has none of its own."""
-        return self._client._timeout_seconds
-
-    @property
-    def is_closed(self) -> bool:
-        return self._client._is_closed
-
-    @property
-    def last_greeting(self) -> object:
-        """Stays the same object until the client has connected to a node anew."""
-        return self.links.last_greeting
-
-    @property
-    def path(self) -> bytes:
-        """The path that a client from under() puts before its keys. Empty for any other client."""
-        part = getattr(self._client, "_part", None)
-        return b"" if part is None else bytes(part.path)
-
-    def whole(self, call: Call) -> Call:
-        """Returns the call with `path` before its keys."""
-        part = getattr(self._client, "_part", None)
-        return call if part is None else cast(Call, part.whole(call))
-
-    def unchecked(self, path: str | bytes) -> bytes:
-        """Returns the path if it has to be checked before it is used, and otherwise nothing."""
-        return self._client._bare(path)
+class AsyncLowLevel(BaseLowLevel["AsyncClient"]):
+    __slots__ = ()
 
     # -- for servers -----------------------------------------------------------------------------------
 
@@ -115,11 +81,6 @@ class AsyncLowLevel:
         return self._client._engine.core.revision
 
     @property
-    def links(self) -> Links:
-        links: Links = getattr(self._client, "_whole", self._client)._engine.core.links
-        return links
-
-    @property
     def watches(self) -> Watches:
         return self._client._engine.watches
 
@@ -167,13 +128,7 @@ class AsyncLowLevel:
     async def wait_for(self, change: Change) -> bool:
         """Carries out one step `Change`."""
         try:
-            async with self._client.watch(
-                change.key,
-                prefix=change.is_prefix,
-                start_revision=change.start_revision,
-                puts=change.puts,
-                timeout_seconds=change.timeout_seconds,
-            ) as watch:
+            async with self._watch_for(change) as watch:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(change.wait_seconds):
                         async for batch in watch:

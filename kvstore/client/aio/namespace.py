@@ -6,51 +6,28 @@ May know: the client of the whole store. Keys are translated in `client/ops/name
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.watch import AsyncWatch
 from kvstore.client.arguments import Seconds
 from kvstore.client.engine.watches import Watch
+from kvstore.client.namespace import OfPart
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
-from kvstore.client.ops.namespace import Part, consistency_of, copy_under, has_keys
-from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.namespace import consistency_of, has_keys
+from kvstore.client.ops.paths import check
 
 
-class AsyncClientOfPart(AsyncClient):
-    """Has the methods of `AsyncClient`, and shares all its state with the underlying client."""
+class AsyncClientOfPart(OfPart[AsyncClient], AsyncClient):
+    """Has the methods of `AsyncClient`."""
 
-    # The only attributes that are not shared.
-    __slots__ = (
-        "_checking",
-        "_part",
-        "_unchecked",
-        "_waiting",
-        "_whole",
-    )
+    __slots__ = ("_checking", "_waiting")  # these are not shared either
 
     def __init__(self, client: AsyncClient, path: str | bytes) -> None:
-        self.__dict__ = client.__dict__
-        self._whole = client
-        self._part = Part(path)
-        self._unchecked = bare_name(path)  # empty once the path is known not to be ambiguous
+        super().__init__(client, path)
         self._checking: asyncio.Task[None] | None = None
         self._waiting: list[tuple[Call, Seconds | None, asyncio.Future[Any]]] = []  # for `_checking`
-
-    def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """A copy has its own connection, just like a copy of the underlying client."""
-        path = self._part.path[1:] if self._unchecked else self._part.path
-        return copy_under, (*self._whole.__reduce__(), path)
-
-    def under(self, path: str | bytes) -> AsyncClient:
-        inner = AsyncClientOfPart(self._whole, self._part.path + Part(path).path)
-        inner._unchecked = self._unchecked
-        return inner
-
-    def _bare(self, path: str | bytes) -> bytes:
-        return b""  # all keys of a part begin with a slash
 
     async def close(self) -> None:
         await self._whole.close()

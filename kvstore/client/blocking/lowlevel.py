@@ -7,59 +7,20 @@ release.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from kvstore.client.arguments import Seconds
+from kvstore.client.lowlevel import BaseLowLevel
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
 
 if TYPE_CHECKING:
-    from kvstore.client.blocking.client import Client
-    from kvstore.client.engine.links import Links
+    from kvstore.client.blocking.client import Client  # noqa: F401 - the base class names it
 
 
-class LowLevel:
-    """A view of one client. It has no state of its own."""
-
-    __slots__ = ("_client",)
-
-    def __init__(self, client: Client) -> None:
-        self._client = client
-
-    @property
-    def timeout_seconds(self) -> float:
-        """The timeout of a call that has none of its own."""
-        return self._client._timeout_seconds
-
-    @property
-    def is_closed(self) -> bool:
-        return self._client._is_closed
-
-    @property
-    def last_greeting(self) -> object:
-        """Stays the same object until the client has connected to a node anew."""
-        return self.links.last_greeting
-
-    @property
-    def links(self) -> Links:
-        links: Links = getattr(self._client, "_whole", self._client)._engine.core.links
-        return links
-
-    @property
-    def path(self) -> bytes:
-        """The path that a client from under() puts before its keys. Empty for any other client."""
-        part = getattr(self._client, "_part", None)
-        return b"" if part is None else bytes(part.path)
-
-    def whole(self, call: Call) -> Call:
-        """Returns the call with `path` before its keys."""
-        part = getattr(self._client, "_part", None)
-        return call if part is None else cast(Call, part.whole(call))
-
-    def unchecked(self, path: str | bytes) -> bytes:
-        """Returns the path if it has to be checked before it is used, and otherwise nothing."""
-        return self._client._bare(path)
+class LowLevel(BaseLowLevel["Client"]):
+    __slots__ = ()
 
     def run(self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
@@ -103,13 +64,7 @@ class LowLevel:
     def wait_for(self, change: Change) -> bool:
         """Carries out one step `Change`."""
         try:
-            with self._client.watch(
-                change.key,
-                prefix=change.is_prefix,
-                start_revision=change.start_revision,
-                puts=change.puts,
-                timeout_seconds=change.timeout_seconds,
-            ) as watch:
+            with self._watch_for(change) as watch:
                 ends_at = time.monotonic() + change.wait_seconds
                 while (batch := watch.next(max(0.0, ends_at - time.monotonic()))) is not None:
                     if change.is_in(batch):

@@ -12,38 +12,18 @@ from kvstore.client.arguments import Seconds
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.watch import BlockingWatch
 from kvstore.client.engine.watches import Watch
+from kvstore.client.namespace import OfPart
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
-from kvstore.client.ops.namespace import Part, consistency_of, copy_under, has_keys
-from kvstore.client.ops.paths import bare_name, check
+from kvstore.client.ops.namespace import consistency_of, has_keys
+from kvstore.client.ops.paths import check
 
 
-class ClientOfPart(Client):
-    """Has the methods of `Client`, and shares all its state with the underlying client."""
-
-    __slots__ = ("_part", "_unchecked", "_whole")  # the only attributes that are not shared
-
-    def __init__(self, client: Client, path: str | bytes) -> None:
-        self.__dict__ = client.__dict__
-        self._whole = client
-        self._part = Part(path)
-        self._unchecked = bare_name(path)  # empty once the path is known not to be ambiguous
+class ClientOfPart(OfPart[Client], Client):
+    """Has the methods of `Client`."""
 
     def __del__(self) -> None:
         """Leaves the sockets to the underlying client."""
-
-    def __reduce__(self) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """A copy has its own connection, just like a copy of the underlying client."""
-        path = self._part.path[1:] if self._unchecked else self._part.path
-        return copy_under, (*self._whole.__reduce__(), path)
-
-    def under(self, path: str | bytes) -> Client:
-        inner = ClientOfPart(self._whole, self._part.path + Part(path).path)
-        inner._unchecked = self._unchecked
-        return inner
-
-    def _bare(self, path: str | bytes) -> bytes:
-        return b""  # all keys of a part begin with a slash
 
     def _ask(self, call: Call, timeout_seconds: Seconds | None) -> Any:
         call = self._part.whole(call)

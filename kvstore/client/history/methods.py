@@ -1,19 +1,20 @@
 """`History`: each method of `client.history`, with its documentation and the checks of its arguments.
 
 May know: the steps of this folder. A method checks its arguments at once and returns steps, which
-`@both_faces` has carried out with the method's `timeout_seconds`.
+`@both.steps` has carried out with the method's `timeout_seconds`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from math import ceil
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import Any, TypeVar
 
 from kvstore.base.codes import KEEP_HISTORY, MAX_TTL_SECONDS
+from kvstore.client import both
 from kvstore.client.arguments import Seconds, to_seconds, wrong
-from kvstore.client.faces import Face, OfFace, both_faces
+from kvstore.client.both import AnyClient, Commands, Run
 from kvstore.client.history import undo
 from kvstore.client.history.log import after, log_steps, spelling_steps
 from kvstore.client.history.past import Past, diff_steps, revision_steps
@@ -38,26 +39,14 @@ from kvstore.client.ops.paths import check, checked
 from kvstore.client.ops.tree import tree_path
 from kvstore.client.ops.upgrades import write_steps
 from kvstore.client.ops.upkeep import keep_later_steps, set_time_steps
-from kvstore.client.range_results import ChildrenResult
 from kvstore.client.results import Event, KeyValue
 from kvstore.client.steps import Steps
 from kvstore.protocol import history, is_integer
 
-if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
-
 _Result = TypeVar("_Result")
-if TYPE_CHECKING:
-    import typing_extensions
-
-    # What as_of() returns, whose methods have the same face.
-    View = typing_extensions.TypeVar("View", covariant=True, default=Any)
-else:
-    View = TypeVar("View", covariant=True)
 
 
-class History(OfFace[Face], Generic[Face, View]):
+class History(Commands[AnyClient]):
     """Who changed what and when, the keys as they were, and undo.
 
     A moment is a revision, or a datetime with a time zone. A `path` stands for its own key and all below it.
@@ -65,14 +54,9 @@ class History(OfFace[Face], Generic[Face, View]):
     may take several requests, and each may take `timeout_seconds`.
     """
 
-    def __init__(
-        self, carry_out: Callable[[Steps[Any], Seconds | None], Any], bare: Callable[[str | bytes], bytes]
-    ) -> None:
-        self._carry_out = carry_out
+    def __init__(self, run: Run, bare: Callable[[str | bytes], bytes]) -> None:
+        super().__init__(run)
         self._bare = bare
-
-    def _run_steps(self, steps: Steps[Any], options: Mapping[str, Any]) -> Any:
-        return self._carry_out(steps, options.get("timeout_seconds"))
 
     def _in_path(self, path: str | bytes, match: Match, steps: Steps[_Result]) -> Steps[_Result]:
         """Checks a path that lacks its first slash before these steps."""
@@ -88,7 +72,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
     # -- looking -----------------------------------------------------------------------------------------
 
-    @both_faces
+    @both.steps
     def log(
         self,
         path: str | bytes = "/",
@@ -115,7 +99,7 @@ class History(OfFace[Face], Generic[Face, View]):
         steps = log_steps(keys_of(path, match), since, until, user or "", limit, values=values)
         return self._in_past(path, match, since, steps)
 
-    @both_faces
+    @both.steps
     def revision_at(
         self,
         time: datetime,
@@ -130,7 +114,7 @@ class History(OfFace[Face], Generic[Face, View]):
         check_when("time", time)
         return self._in_past(path, match, time, revision_steps(keys_of(path, match), time))
 
-    @both_faces
+    @both.steps
     def as_of(
         self,
         when: When,
@@ -138,7 +122,7 @@ class History(OfFace[Face], Generic[Face, View]):
         *,
         match: Match = "tree",
         timeout_seconds: Seconds | None = None,
-    ) -> Steps[View]:
+    ) -> Steps[Past[AnyClient]]:
         """Returns a view of the path as it was, with get(), children(), walk() and prefix()."""
         check_when("when", when)
         return self._in_past(path, match, after(when), self._view_steps(keys_of(path, match), when))
@@ -147,7 +131,7 @@ class History(OfFace[Face], Generic[Face, View]):
         revision = yield from revision_steps(keys, when)
         return Past(self._carry_out, revision, keys.path if isinstance(when, datetime) else b"", self._bare)
 
-    @both_faces
+    @both.steps
     def diff(
         self,
         path: str | bytes,
@@ -166,7 +150,7 @@ class History(OfFace[Face], Generic[Face, View]):
             check_when("end", end)
         return self._in_past(path, match, after(start), diff_steps(keys_of(path, match), start, end))
 
-    @both_faces
+    @both.steps
     def stamps(
         self, records: Iterable[KeyValue | Event], *, timeout_seconds: Seconds | None = None
     ) -> Steps[list[Stamp | None]]:
@@ -180,7 +164,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
     # -- taking back -------------------------------------------------------------------------------------
 
-    @both_faces
+    @both.steps
     def plan_undo(
         self,
         revision: int,
@@ -201,7 +185,7 @@ class History(OfFace[Face], Generic[Face, View]):
         """
         return _undo_plan(revision, force, jobs, per_key)
 
-    @both_faces
+    @both.steps
     def plan_revert(
         self,
         path: str | bytes,
@@ -216,7 +200,7 @@ class History(OfFace[Face], Generic[Face, View]):
         steps = undo.revert_plan_steps(keys_of(path, match), when, jobs=jobs)
         return self._in_past(path, match, after(when), steps)
 
-    @both_faces
+    @both.steps
     def plan_restore(
         self,
         path: str | bytes,
@@ -230,7 +214,7 @@ class History(OfFace[Face], Generic[Face, View]):
         steps = undo.restore_plan_steps(keys_of(path, match), records, jobs=jobs)
         return self._in_path(path, match, steps)
 
-    @both_faces
+    @both.steps
     def plan_rest(
         self, plan: Plan, *, force: bool = False, timeout_seconds: Seconds | None = None
     ) -> Steps[Plan]:
@@ -240,7 +224,7 @@ class History(OfFace[Face], Generic[Face, View]):
         """
         return undo.rest_plan_steps(_checked(plan), force=force)
 
-    @both_faces
+    @both.steps
     def check(self, plan: Plan, *, timeout_seconds: Seconds | None = None) -> Steps[Plan]:
         """Returns the plan, or raises PermissionDenied or QuotaExceeded as apply() would. Changes nothing.
 
@@ -248,7 +232,7 @@ class History(OfFace[Face], Generic[Face, View]):
         """
         return undo.check_steps(_checked(plan))
 
-    @both_faces
+    @both.steps
     def apply(
         self, plan: Plan, *, message: str | None = None, timeout_seconds: Seconds | None = None
     ) -> Steps[Applied]:
@@ -261,7 +245,7 @@ class History(OfFace[Face], Generic[Face, View]):
         check_message(_checked(plan).message if message is None else message)
         return undo.apply_steps(plan, message)
 
-    @both_faces
+    @both.steps
     def undo(
         self,
         revision: int,
@@ -276,7 +260,7 @@ class History(OfFace[Face], Generic[Face, View]):
         check_message(message or "")
         return _applied(_undo_plan(revision, force, jobs, per_key), message)
 
-    @both_faces
+    @both.steps
     def revert(
         self,
         path: str | bytes,
@@ -295,7 +279,7 @@ class History(OfFace[Face], Generic[Face, View]):
 
     # -- kept paths --------------------------------------------------------------------------------------
 
-    @both_faces
+    @both.steps
     def keep(
         self,
         path: str | bytes,
@@ -319,19 +303,19 @@ class History(OfFace[Face], Generic[Face, View]):
         steps = _keep_steps(tree_path(path), ceil(seconds), max_bytes or 0, after_seconds)
         return self._in_path(path, "tree", steps)
 
-    @both_faces
+    @both.steps
     def release(
         self, path: str | bytes, *, after_seconds: Seconds = 0, timeout_seconds: Seconds | None = None
     ) -> Steps[bool]:
         """Ends the keeping of a path and drops its record, `after_seconds`. Returns whether it was kept."""
         return _keep_steps(tree_path(path), 0, 0, after_seconds)
 
-    @both_faces
+    @both.steps
     def kept(self, *, timeout_seconds: Seconds | None = None) -> Steps[list[KeptPath]]:
         """Returns the paths that keep their history."""
         return read_steps(history.kept_paths_body(), _decode_kept)
 
-    @both_faces
+    @both.steps
     def purge(
         self, key: str | bytes, *, recursive: bool = False, timeout_seconds: Seconds | None = None
     ) -> Steps[Purged]:
@@ -343,7 +327,7 @@ class History(OfFace[Face], Generic[Face, View]):
         """
         return purge_steps(kv.one_key(key)[0], recursive=recursive)
 
-    @both_faces
+    @both.steps
     def set_time(self, *, timeout_seconds: Seconds | None = None) -> Steps[timedelta]:
         """Sets the history's time back to the cluster's clock, after a clock was ahead. It needs `operate`.
 
@@ -396,10 +380,3 @@ def _decode_kept(result: list[Any]) -> list[KeptPath]:
             KeptPath(path or b"/", seconds, max_bytes, size_bytes, revisions, floor, oldest, pending)
         )
     return paths
-
-
-_Soon: TypeAlias = Coroutine[Any, Any, _Result]
-BlockingPast: TypeAlias = Past[KeyValue | None, ChildrenResult, list[KeyValue]]
-AsyncPast: TypeAlias = Past[_Soon[KeyValue | None], _Soon[ChildrenResult], _Soon[list[KeyValue]]]
-BlockingHistory: TypeAlias = History["Client", BlockingPast]
-AsyncHistory: TypeAlias = History["AsyncClient", AsyncPast]

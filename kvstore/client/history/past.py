@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
+from kvstore.client import both
 from kvstore.client.arguments import Seconds
+from kvstore.client.both import AnyClient, Commands, Run
 from kvstore.client.history.spans import Keys, When, keys_of, milliseconds
 from kvstore.client.history.stamps import read_steps
 from kvstore.client.history_results import KeyChange, change_of, fields, time_of
@@ -18,17 +20,13 @@ from kvstore.client.ops import kv, tree
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.paths import check, checked
-from kvstore.client.range_results import RangeResult
+from kvstore.client.range_results import ChildrenResult, RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import Compacted, PermissionDenied
 from kvstore.protocol import history
 from kvstore.protocol.key_paths import is_at_or_below
 from kvstore.protocol.recipes import IDLE_LEASES
-
-Found = TypeVar("Found")
-Named = TypeVar("Named")
-Listed = TypeVar("Listed")
 
 
 class Moment(NamedTuple):
@@ -111,26 +109,29 @@ def holder_of(record: KeyValue) -> int:
     return 0 if record.lease in IDLE_LEASES else record.lease
 
 
-class Past(Generic[Found, Named, Listed]):
+class Past(Commands[AnyClient]):
     """The keys as of one `revision`, to be read only. A read raises Compacted if they are no longer known."""
 
     def __init__(
         self,
-        carry_out: Callable[[Steps[Any], Seconds | None], Any],
+        run: Run,
         revision: int,
         path: bytes = b"",
         bare: Callable[[str | bytes], bytes] = lambda _: b"",
     ) -> None:
+        super().__init__(run)
         self.revision = revision
-        self._carry_out, self._bare = carry_out, bare
+        self._bare = bare
         self._path = path  # the revision stands for the time that was asked for only in this tree
 
-    def get(self, key: str | bytes, *, timeout_seconds: Seconds | None = None) -> Found:
+    @both.coroutine
+    def get(self, key: str | bytes, *, timeout_seconds: Seconds | None = None) -> KeyValue | None:
         """Returns the key, or None if it did not exist."""
         call = kv.get_call(self._inside(key, "key").name, "linearizable", self.revision)
-        found: Found = self._carry_out(read_past(call), timeout_seconds)
-        return found
+        steps: Steps[KeyValue | None] = read_past(call)
+        return self._carry_out(steps, timeout_seconds)
 
+    @both.coroutine
     def children(
         self,
         path: str | bytes,
@@ -138,13 +139,14 @@ class Past(Generic[Found, Named, Listed]):
         limit: int = 0,
         start_after: str | bytes = b"",
         timeout_seconds: Seconds | None = None,
-    ) -> Named:
+    ) -> ChildrenResult:
         """Returns the names directly below a path, as client.children()."""
         name = self._inside(path, "tree").name
         call = tree.children_call(name, "linearizable", limit, start_after, self.revision)
-        named: Named = self._carry_out(checked(self._spelling_steps(path), read_past(call)), timeout_seconds)
-        return named
+        steps: Steps[ChildrenResult] = read_past(call)
+        return self._carry_out(checked(self._spelling_steps(path), steps), timeout_seconds)
 
+    @both.coroutine
     def walk(
         self,
         path: str | bytes,
@@ -152,12 +154,12 @@ class Past(Generic[Found, Named, Listed]):
         limit: int = 0,
         keys_only: bool = False,
         timeout_seconds: Seconds | None = None,
-    ) -> Listed:
+    ) -> list[KeyValue]:
         """Returns a list of the key of the path, if it existed, and all keys below it."""
         steps = records_steps(self._inside(path, "tree"), self.revision, limit=limit, keys_only=keys_only)
-        listed: Listed = self._carry_out(checked(self._spelling_steps(path), steps), timeout_seconds)
-        return listed
+        return self._carry_out(checked(self._spelling_steps(path), steps), timeout_seconds)
 
+    @both.coroutine
     def prefix(
         self,
         prefix: str | bytes,
@@ -165,11 +167,10 @@ class Past(Generic[Found, Named, Listed]):
         limit: int = 0,
         keys_only: bool = False,
         timeout_seconds: Seconds | None = None,
-    ) -> Listed:
+    ) -> list[KeyValue]:
         """Returns a list of all keys that began with `prefix`."""
         steps = records_steps(self._inside(prefix, "prefix"), self.revision, limit=limit, keys_only=keys_only)
-        listed: Listed = self._carry_out(steps, timeout_seconds)
-        return listed
+        return self._carry_out(steps, timeout_seconds)
 
     def _spelling_steps(self, path: str | bytes) -> Steps[None]:
         with suppress(Compacted):  # no kept path has keys without the first slash

@@ -12,11 +12,13 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from time import monotonic
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from kvstore import protocol
 from kvstore.base.codes import MAX_TXN_OPERATIONS
+from kvstore.client import both
 from kvstore.client.arguments import Seconds, to_seconds, wrong
+from kvstore.client.both import AnyClient, Commands, Run
 from kvstore.client.errors import Contended
 from kvstore.client.ops import kv
 from kvstore.client.ops.kv import AnyLease
@@ -30,13 +32,10 @@ from kvstore.errors import Compacted, TooManyOperations
 FIRST_PAUSE_SECONDS: Final = 0.002
 LONGEST_PAUSE_SECONDS: Final = 0.1
 
-Found = TypeVar("Found")
-Listed = TypeVar("Listed")
-Written = TypeVar("Written")
 Span = tuple[bytes, bytes]
 
 
-class Attempt(Generic[Found, Listed, Written]):
+class Attempt(Commands[AnyClient]):
     """The handle through which a function reads and writes while `atomically()` runs it.
 
     All reads are as of one `revision`. They also show what the function itself has written, with 0 for the
@@ -45,38 +44,39 @@ class Attempt(Generic[Found, Listed, Written]):
 
     def __init__(
         self,
-        carry_out: Callable[[Steps[Any], Seconds | None], Any],
+        run: Run,
         timeout_seconds: Seconds | None,
-        written: Written,
+        written: Any,
     ) -> None:
+        super().__init__(run)
         self.revision = 0  # of the first read, and after a commit that of the store
-        self._carry_out = carry_out
         self._timeout_seconds = timeout_seconds  # of each request
-        self._written = written  # what put() and delete() return: with asyncio they may be awaited
+        self._written: None = written  # what put() and delete() return: with asyncio they may be awaited
         self._compares: dict[Compare, None] = {}  # an ordered set: what was read is as it was
         self._writes: dict[bytes, tuple[Operation, KeyValue | None]] = {}  # by key, with what it has then
         self._is_outdated = False  # its revision was compacted before everything was read
         self._is_over = False
 
-    def get(self, key: str | bytes) -> Found:
+    @both.coroutine
+    def get(self, key: str | bytes) -> KeyValue | None:
         """Returns the key, or None if it does not exist."""
-        found: Found = self._carry_out(self._get(kv.one_key(key)), self._timeout_seconds)
-        return found
+        return self._carry_out(self._get(kv.one_key(key)), self._timeout_seconds)
 
-    def range(self, key: str | bytes, end: str | bytes, *, limit: int = 0) -> Listed:
+    @both.coroutine
+    def range(self, key: str | bytes, end: str | bytes, *, limit: int = 0) -> list[KeyValue]:
         """Returns a list of the keys from `key` up to but excluding `end`, at most `limit` if given.
 
         The attempt fails if any of them changes, or another one joins them. The function may write only if it
         reads fewer than 128 keys.
         """
-        listed: Listed = self._carry_out(self._range(kv.key_range(key, end), limit), self._timeout_seconds)
-        return listed
+        return self._carry_out(self._range(kv.key_range(key, end), limit), self._timeout_seconds)
 
-    def prefix(self, prefix: str | bytes, *, limit: int = 0) -> Listed:
+    @both.coroutine
+    def prefix(self, prefix: str | bytes, *, limit: int = 0) -> list[KeyValue]:
         """Returns a list of all keys that begin with `prefix`, at most `limit` if given. See range()."""
-        listed: Listed = self._carry_out(self._range(kv.key_prefix(prefix), limit), self._timeout_seconds)
-        return listed
+        return self._carry_out(self._range(kv.key_prefix(prefix), limit), self._timeout_seconds)
 
+    @both.future
     def put(
         self,
         key: str | bytes,
@@ -84,7 +84,7 @@ class Attempt(Generic[Found, Listed, Written]):
         *,
         lease: int | AnyLease = 0,
         ignore_lease: bool = False,
-    ) -> Written:
+    ) -> None:
         """Stores a value, as client.put()."""
         self._check_open()
         operation = Operation.put(key, value, lease=lease, ignore_lease=ignore_lease)
@@ -92,7 +92,8 @@ class Attempt(Generic[Found, Listed, Written]):
         self._writes[name] = operation, KeyValue(name, encoded, 0, 0, 0, number)
         return self._written
 
-    def delete(self, key: str | bytes) -> Written:
+    @both.future
+    def delete(self, key: str | bytes) -> None:
         """Deletes a key, if it exists."""
         self._check_open()
         operation = Operation.delete(key)

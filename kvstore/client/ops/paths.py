@@ -7,12 +7,11 @@ first key, and would get the second. So a path without that slash costs two smal
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any
 
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
-from kvstore.client.steps import Steps
+from kvstore.client.steps import Result, Steps
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol import MAX_KEY_BYTES
 from kvstore.protocol.key_paths import SEPARATOR, below
@@ -50,7 +49,8 @@ def check(bare: bytes, consistency: Consistency = "linearizable", revision: int 
                 raise AmbiguousPath(bare)
 
 
-def checked(checking: Steps[None], then: Steps[Any] | Call) -> Steps[Any]:
+def checked(checking: Steps[None], then: Steps[Result] | Call) -> Steps[Result]:
     """Makes a call, or carries out steps, once the check has passed."""
     yield from checking
-    return (yield then) if isinstance(then, Call) else (yield from then)
+    result: Result = (yield then) if isinstance(then, Call) else (yield from then)
+    return result

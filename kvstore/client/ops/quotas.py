@@ -1,16 +1,17 @@
 """`client.quotas`, `client.usage()` and `client.lease_owners()`: who holds how much, and the bounds of paths.
 
-May know: calls, steps, and how these results are encoded. `Changed` and `Listed` are the results for the
-blocking client, and coroutines of them for asyncio.
+May know: calls, steps, and how these results are encoded.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kvstore.base.codes import MAX_KEEPALIVES, SET_QUOTA
+from kvstore.client import both
 from kvstore.client.arguments import Seconds, wrong
+from kvstore.client.both import AnyClient, Commands
 from kvstore.client.ops.call import only, read_call
 from kvstore.client.ops.kv import AnyLease, Consistency, check_limit, lease_id, read_kind
 from kvstore.client.ops.paths import bare_name, check, checked
@@ -18,9 +19,6 @@ from kvstore.client.ops.tree import tree_path
 from kvstore.client.ops.upgrades import write_steps
 from kvstore.client.steps import Steps
 from kvstore.protocol import MalformedFrame, is_integer, limits
-
-Changed = TypeVar("Changed")
-Listed = TypeVar("Listed")
 
 
 class Quota(NamedTuple):
@@ -56,35 +54,32 @@ class Usage(NamedTuple):
     children: list[ChildUsage]
 
 
-class Quotas(Generic[Changed, Listed]):
+class Quotas(Commands[AnyClient]):
     """The commands for quotas. Changes need `operate`, and raise UpgradeNeeded below cluster version 3."""
 
-    def __init__(self, carry_out: Callable[[Steps[Any], Seconds | None], Any]) -> None:
-        self._carry_out = carry_out
-
+    @both.coroutine
     def set(
         self, path: str | bytes, *, size_bytes: int = 0, keys: int = 0, timeout_seconds: Seconds | None = None
-    ) -> Changed:
+    ) -> bool:
         """Bounds a path and all keys below it, in place of its former bounds. Returns whether they differ."""
         check_bound("size_bytes", size_bytes)
         check_bound("keys", keys)
         if not (size_bytes or keys):
             raise TypeError("no bound is named: expected size_bytes or keys. remove() removes a quota")
-        steps = write_steps(SET_QUOTA, _decode_changed, tree_path(path), size_bytes, keys)
-        changed: Changed = self._carry_out(checked(check(bare_name(path)), steps), timeout_seconds)
-        return changed
+        steps: Steps[bool] = write_steps(SET_QUOTA, _decode_changed, tree_path(path), size_bytes, keys)
+        return self._carry_out(checked(check(bare_name(path)), steps), timeout_seconds)
 
-    def remove(self, path: str | bytes, *, timeout_seconds: Seconds | None = None) -> Changed:
+    @both.coroutine
+    def remove(self, path: str | bytes, *, timeout_seconds: Seconds | None = None) -> bool:
         """Removes the quota of a path. Returns whether there was one."""
-        steps = write_steps(SET_QUOTA, _decode_changed, tree_path(path), 0, 0)
-        changed: Changed = self._carry_out(steps, timeout_seconds)
-        return changed
+        steps: Steps[bool] = write_steps(SET_QUOTA, _decode_changed, tree_path(path), 0, 0)
+        return self._carry_out(steps, timeout_seconds)
 
-    def list(self, *, timeout_seconds: Seconds | None = None) -> Listed:
+    @both.coroutine
+    def list(self, *, timeout_seconds: Seconds | None = None) -> list[Quota]:
         """Returns the quotas of all paths that the user may read; for an operator, all quotas."""
-        steps = _read_steps(limits.quotas_body(), "linearizable", decode_quotas)
-        listed: Listed = self._carry_out(steps, timeout_seconds)
-        return listed
+        steps: Steps[list[Quota]] = _read_steps(limits.quotas_body(), "linearizable", decode_quotas)
+        return self._carry_out(steps, timeout_seconds)
 
 
 def check_bound(name: str, value: int) -> None:

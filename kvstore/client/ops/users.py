@@ -1,19 +1,20 @@
 """`client.users`: who may use the cluster, with which keys, and what each user may do.
 
 May know: calls, and users as the protocol has them. Most methods take several calls, one after the other, so
-each is a generator that both clients drive. `Changed`, `Found` and `Listed` are the results
-for the blocking client, and coroutines of them for asyncio.
+each is a generator that both clients drive.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Final, NamedTuple, TypedDict, Unpack
 
 from kvstore.base import codes
+from kvstore.client import both
 from kvstore.client.arguments import Seconds, wrong
+from kvstore.client.both import AnyClient, Commands
 from kvstore.client.ops.call import Call, read_call
 from kvstore.client.ops.kv import Consistency, key_prefix, read_kind, to_bytes
 from kvstore.client.ops.paths import bare_name, check
@@ -30,9 +31,6 @@ from kvstore.protocol.users import UserKey as UserKey
 Keys = str | bytes | Iterable[str | bytes]
 """One path or prefix, or several."""
 
-Changed = TypeVar("Changed")
-Found = TypeVar("Found")
-Listed = TypeVar("Listed")
 
 EVERYTHING: Final = Right(codes.ADMINISTERS, codes.NO_KEYS, b"", b"")
 OPERATION: Final = Right(codes.OPERATES, codes.NO_KEYS, b"", b"")
@@ -113,23 +111,23 @@ def _several(keys: Keys) -> Iterable[str | bytes]:
     return (keys,) if isinstance(keys, str | bytes) else keys
 
 
-class Users(Generic[Changed, Found, Listed]):
+class Users(Commands[AnyClient]):
     """The commands for users. All need `admin`, except a user's `show` of itself."""
 
-    def __init__(self, carry_out: Callable[[Steps[Any], Seconds | None], Any]) -> None:
-        self._carry_out = carry_out
-
-    def list(self, *, timeout_seconds: Seconds | None = None) -> Listed:
+    @both.coroutine
+    def list(self, *, timeout_seconds: Seconds | None = None) -> UserList:
         """Returns all users, with their rights and public keys."""
-        listed: Listed = self._carry_out(_list_steps(), timeout_seconds)
-        return listed
+        return self._carry_out(_list_steps(), timeout_seconds)
 
-    def show(self, name: str, *, timeout_seconds: Seconds | None = None) -> Found:
+    @both.coroutine
+    def show(self, name: str, *, timeout_seconds: Seconds | None = None) -> User:
         """Returns one user. Raises UserNotFound."""
-        found: Found = self._carry_out(_show_steps(_name(name)), timeout_seconds)
-        return found
+        return self._carry_out(_show_steps(_name(name)), timeout_seconds)
 
-    def add(self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]) -> Changed:
+    @both.coroutine
+    def add(
+        self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
+    ) -> UserChange:
         """Adds a user with these rights. Raises UserExists, and changes nothing, if there is one already.
 
         After another error the user may have only some of the rights, and grant() gives it the others.
@@ -139,33 +137,39 @@ class Users(Generic[Changed, Found, Listed]):
         grants = [(codes.GRANT, name, *right) for right in rights_of(rights)]
         return self._change([(codes.ADD_USER, name), *grants], timeout_seconds, bare)
 
-    def remove(self, name: str, *, timeout_seconds: Seconds | None = None) -> Changed:
+    @both.coroutine
+    def remove(self, name: str, *, timeout_seconds: Seconds | None = None) -> UserChange:
         """Removes a user, and with it all its keys. Its leases and locks run out, unless they are revoked."""
         return self._change([(codes.REMOVE_USER, _name(name))], timeout_seconds)
 
+    @both.coroutine
     def grant(
         self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
-    ) -> Changed:
+    ) -> UserChange:
         """Gives a user more rights."""
         return self._change_rights(codes.GRANT, name, rights, timeout_seconds)
 
+    @both.coroutine
     def revoke(
         self, name: str, *, timeout_seconds: Seconds | None = None, **rights: Unpack[Rights]
-    ) -> Changed:
+    ) -> UserChange:
         """Takes rights away from a user. They are named as they were granted."""
         return self._change_rights(codes.REVOKE, name, rights, timeout_seconds)
 
-    def include(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> Changed:
+    @both.coroutine
+    def include(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> UserChange:
         """Lets a user do what another one may do, now and later."""
         return self._change([(codes.INCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
-    def exclude(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> Changed:
+    @both.coroutine
+    def exclude(self, name: str, other: str, *, timeout_seconds: Seconds | None = None) -> UserChange:
         """Undoes include()."""
         return self._change([(codes.EXCLUDE, _name(name), _name(other).encode())], timeout_seconds)
 
+    @both.coroutine
     def add_key(
         self, name: str, label: str, public_key: bytes, *, timeout_seconds: Seconds | None = None
-    ) -> Changed:
+    ) -> UserChange:
         """Lets the owner of a key connect as this user. The label tells the user's keys apart.
 
         The leader knows the key when this returns, and the other nodes a moment later.
@@ -175,15 +179,17 @@ class Users(Generic[Changed, Found, Listed]):
         change = (codes.ADD_KEY, _name(name), _name(label, "label").encode(), public_key)
         return self._change([change], timeout_seconds)
 
-    def remove_key(self, name: str, label: str, *, timeout_seconds: Seconds | None = None) -> Changed:
+    @both.coroutine
+    def remove_key(self, name: str, label: str, *, timeout_seconds: Seconds | None = None) -> UserChange:
         """Removes the user's key with this label. Whoever is connected with it is disconnected."""
         return self._change(
             [(codes.REMOVE_KEY, _name(name), _name(label, "label").encode())], timeout_seconds
         )
 
+    @both.coroutine
     def set_password(
         self, name: str, password_hash: str | bytes, *, timeout_seconds: Seconds | None = None
-    ) -> Changed:
+    ) -> UserChange:
         """Stores the salted hash of a password, for clients of etcd. An empty hash removes the password.
 
         `kvstore.etcd.passwords.hashed(password)` makes the hash. Anything else raises BadRequest.
@@ -196,6 +202,7 @@ class Users(Generic[Changed, Found, Listed]):
             )
         return self._change([(codes.SET_PASSWORD, _name(name), encoded)], timeout_seconds)
 
+    @both.coroutine
     def limit(
         self,
         name: str,
@@ -205,7 +212,7 @@ class Users(Generic[Changed, Found, Listed]):
         leases: int | None = None,
         watches: int | None = None,
         timeout_seconds: Seconds | None = None,
-    ) -> Changed:
+    ) -> UserChange:
         """Sets limits of a user. None keeps a limit as it is, and 0 removes it. Raises UpgradeNeeded."""
         values = enumerate((requests_per_second, bytes_per_second, leases, watches))
         given = {place: value for place, value in values if value is not None}
@@ -213,33 +220,21 @@ class Users(Generic[Changed, Found, Listed]):
             raise TypeError(f"no limit is named: expected {', '.join(Limits._fields)}")
         for place, value in given.items():
             check_bound(Limits._fields[place], value)
-        changed: Changed = self._carry_out(_limit_steps(_name(name), given), timeout_seconds)
-        return changed
+        return self._carry_out(_limit_steps(_name(name), given), timeout_seconds)
 
-    @overload
-    def limits(
-        self: Users[UserChange, User, UserList], name: str = "", *, timeout_seconds: Seconds | None = None
-    ) -> dict[str, Limits]: ...
-
-    @overload
-    def limits(
-        self: Users[Coroutine[Any, Any, UserChange], Any, Any],
-        name: str = "",
-        *,
-        timeout_seconds: Seconds | None = None,
-    ) -> Coroutine[Any, Any, dict[str, Limits]]: ...
-
-    def limits(self, name: str = "", *, timeout_seconds: Seconds | None = None) -> Any:
+    @both.coroutine
+    def limits(self, name: str = "", *, timeout_seconds: Seconds | None = None) -> dict[str, Limits]:
         """Returns a dict from names to Limits: of this user or of all, as far as they have any limit."""
         return self._carry_out(_limits_steps(name and _name(name)), timeout_seconds)
 
-    def require_login(self, *, required: bool = True, timeout_seconds: Seconds | None = None) -> Changed:
+    @both.coroutine
+    def require_login(self, *, required: bool = True, timeout_seconds: Seconds | None = None) -> UserChange:
         """Sets whether clients of etcd must log in."""
         return self._change([(codes.SET_LOGIN, "", int(required))], timeout_seconds)
 
     def _change_rights(
         self, action: int, name: str, given: Rights, timeout_seconds: Seconds | None
-    ) -> Changed:
+    ) -> UserChange:
         bare = _bare_paths(given) if action == codes.GRANT else []
         name, rights = _name(name), rights_of(given)
         if not rights:
@@ -251,9 +246,8 @@ class Users(Generic[Changed, Found, Listed]):
         changes: Iterable[tuple[Any, ...]],
         timeout_seconds: Seconds | None,
         bare_paths: Sequence[bytes] = (),
-    ) -> Changed:
-        changed: Changed = self._carry_out(_change_steps(changes, bare_paths), timeout_seconds)
-        return changed
+    ) -> UserChange:
+        return self._carry_out(_change_steps(changes, bare_paths), timeout_seconds)
 
 
 def _name(name: str, argument: str = "name") -> str:

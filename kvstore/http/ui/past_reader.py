@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, Unpack
 from kvstore.base.codes import READ
 from kvstore.client import AsyncClient, Compacted, PermissionDenied, RangeResult
 from kvstore.client.history.log import revision_rows_steps
-from kvstore.client.history.methods import AsyncHistory, History
+from kvstore.client.history.methods import History
 from kvstore.client.history.past import moment_steps, read_past, revision_steps
 from kvstore.client.history.spans import Keys, Match, When, keys_of
 from kvstore.client.history.stamps import Version, stamps_steps
@@ -45,7 +45,7 @@ class PastReader:
     def __init__(self, client: AsyncClient, reading: Reading) -> None:
         self._client = client
         self._reading = reading
-        self.history: AsyncHistory = History(lambda steps, _: self.run(steps), lambda _: b"")
+        self.history: History[AsyncClient] = History(lambda steps, _: self.run(steps), lambda _: b"")
 
     def run(self, steps: Steps[Result]) -> Coroutine[Any, Any, Result]:
         return self._client.lowlevel.run(each_call(steps, self._ask), self._reading["timeout_seconds"])

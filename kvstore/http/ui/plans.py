@@ -21,7 +21,7 @@ from kvstore.client import (
     RangeResult,
     TxnResult,
 )
-from kvstore.client.history.methods import AsyncHistory, History
+from kvstore.client.history.methods import History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
 from kvstore.client.history_results import KeyChange, Skipped, lease_note, list_hint
@@ -59,7 +59,7 @@ def plan_actions(client: AsyncClient) -> dict[str, Action]:
     return {"plan": partial(act, _show), "plan/apply": partial(act, _apply)}
 
 
-async def _show(client: AsyncClient, given: Given, history: AsyncHistory) -> Found:
+async def _show(client: AsyncClient, given: Given, history: History[AsyncClient]) -> Found:
     plan = await _plan(client, history, given)
     try:
         await client.history.check(plan)
@@ -71,7 +71,7 @@ async def _show(client: AsyncClient, given: Given, history: AsyncHistory) -> Fou
     return _described(plan)
 
 
-async def _apply(client: AsyncClient, given: Given, history: AsyncHistory) -> Found:
+async def _apply(client: AsyncClient, given: Given, history: History[AsyncClient]) -> Found:
     digest, message = given.get("digest", str), given.get("message", str, "")
     plan = await _plan(client, history, given)
     if _digest(plan) != digest:
@@ -81,7 +81,7 @@ async def _apply(client: AsyncClient, given: Given, history: AsyncHistory) -> Fo
     return {"revisions": applied.revisions, "done": len(applied.done), **_skipped(applied.skipped)}
 
 
-async def _plan(client: AsyncClient, history: AsyncHistory, given: Given) -> Plan:
+async def _plan(client: AsyncClient, history: History[AsyncClient], given: Given) -> Plan:
     action, jobs = given.get("action", str), given.get("jobs", bool, False)
     if action == "undo":
         plan = await history.plan_undo(
@@ -113,7 +113,7 @@ def _keys(given: Given) -> tuple[bytes, Match]:
     return path, "key" if match == "key" else "tree"
 
 
-def _bounded_history(client: AsyncClient, grow: Callable[[], None]) -> AsyncHistory:
+def _bounded_history(client: AsyncClient, grow: Callable[[], None]) -> History[AsyncClient]:
     """A plan holds all that it reads, and a path may be larger than this process's memory."""
     keys = size_bytes = 0
 

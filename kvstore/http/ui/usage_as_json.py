@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from starlette.routing import Route
 
@@ -103,7 +103,7 @@ class _Usage:
         The quotas come first, because they fail soonest if there is no leader.
         """
         reader = PastReader(self._client, reading)
-        quotas: list[Quota] = await Quotas[Any, Any](lambda steps, _: reader.run(steps)).list()
+        quotas: list[Quota] = await Quotas[AsyncClient](lambda steps, _: reader.run(steps)).list()
         hidden = not await self._rights.operates(reading) and gaps.rights(
             "only the quotas of paths that you may read are shown. The right “operate” shows all", "quotas"
         )

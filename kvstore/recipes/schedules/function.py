@@ -12,7 +12,7 @@ from typing import Any
 
 from kvstore.client.arguments import check_function, wrong
 from kvstore.client.signals import ends_program, exit_once
-from kvstore.client.steps import FaceStep
+from kvstore.client.steps import CustomStep
 from kvstore.recipes.schedules.run import Run
 
 _NO_GENERATOR = "a scheduled function must not be a generator, because nothing would run its body"
@@ -65,7 +65,7 @@ def _accepts(signature: inspect.Signature, *arguments: object) -> bool:
     return True
 
 
-class Call(FaceStep):
+class Call(CustomStep):
     """A step: calls the function of a job within its run."""
 
     __slots__ = ("function", "run")

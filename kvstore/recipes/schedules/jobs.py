@@ -11,8 +11,9 @@ from dataclasses import asdict, dataclass, replace
 from datetime import datetime
 from typing import Any, Final
 
+from kvstore.client import both
 from kvstore.client.arguments import wrong
-from kvstore.client.faces import Face, both_faces
+from kvstore.client.both import AnyClient
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.tree import tree_pager
@@ -90,26 +91,26 @@ class JobStatus:
 _Records = list[RunRecord]  # within Jobs, `list` is a method
 
 
-class Jobs(Recipe[Face]):
+class Jobs(Recipe[AnyClient]):
     """The jobs of all schedules. list() looks below `path`; the other methods take a name as Schedule does,
     and raise NoSuchJob."""
 
-    def __init__(self, client: Face, path: str | bytes = JOBS_PATH) -> None:
+    def __init__(self, client: AnyClient, path: str | bytes = JOBS_PATH) -> None:
         super().__init__(client, JOBS_PATH)
         self._name = job_path(path) if kv.to_bytes(path, "path").strip(b"/") else b"/"
 
-    @both_faces
+    @both.steps
     def get(self, name: str | bytes) -> Steps[JobStatus]:
         """Returns the status of one job."""
         seen, state = yield from _existing(job_path(name))
         return _status(seen, state)
 
-    @both_faces
+    @both.steps
     def pause(self, name: str | bytes) -> Steps[None]:
         """Lets no further due time be claimed. A run that has begun goes on."""
         yield from _change(job_path(name), lambda state: replace(state, paused=True))
 
-    @both_faces
+    @both.steps
     def resume(self, name: str | bytes) -> Steps[None]:
         """Ends a pause. The due times that have passed are not run."""
         path = job_path(name)
@@ -124,12 +125,12 @@ class Jobs(Recipe[Face]):
 
         yield from _change(path, resumed)
 
-    @both_faces
+    @both.steps
     def run_now(self, name: str | bytes) -> Steps[None]:
         """Asks for one extra run, even of a paused job. It begins as soon as a worker and `overlap` allow."""
         yield from _change(job_path(name), lambda state: replace(state, requested=True))
 
-    @both_faces
+    @both.steps
     def end(self, name: str | bytes, *, due: datetime | None = None) -> Steps[_Records]:
         """Ends the runs of a job, or only that of the time `due`, and returns them. They count as failed, and
         are not repeated. That includes a dead run that waits for its next attempt, or for which its worker
@@ -148,7 +149,7 @@ class Jobs(Recipe[Face]):
         ended += yield from call_off(path, {entry.due_ms for entry in runs}, why, now_ms)
         return [_record(replace(entry, outcome="failed")) for entry in ended]
 
-    @both_faces
+    @both.steps
     def remove(self, name: str | bytes) -> Steps[None]:
         """Forgets a job, and takes the claims of its runs away. A worker that still runs creates it anew."""
         path = job_path(name)
@@ -158,7 +159,7 @@ class Jobs(Recipe[Face]):
         deletes = Operation.delete(path + STATE), Operation.delete(path + CLOCK)
         yield from commit((), (*deletes, Operation.delete_prefix(path + STATE + b"/")))
 
-    @both_faces
+    @both.steps
     def list(self) -> Steps[list[JobStatus]]:
         """Returns all jobs below the path, by name. It reads the names of all keys there."""
         pager = tree_pager(self._name, "linearizable", limit=0, revision=0, keys_only=True)

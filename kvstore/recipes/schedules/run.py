@@ -14,8 +14,9 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvstore.client import both
+from kvstore.client.both import AnyClient
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.faces import Face, both_faces
 from kvstore.client.locks.queue import KeptLease, Place
 from kvstore.client.logger import client_log
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
@@ -50,7 +51,7 @@ def is_failure(error: BaseException) -> bool:
     return isinstance(error, Exception)
 
 
-class Run(Held[Face]):
+class Run(Held[AnyClient]):
     """A due time that one worker has claimed: `with run`, or finish().
 
     `due` is the due time in UTC, and `attempt` counts from 1. `is_manual` tells that somebody asked for this
@@ -61,7 +62,7 @@ class Run(Held[Face]):
     `why_ended` then says why: for an operator's end, only once the run is finished or given up.
     """
 
-    def __init__(self, client: Face, path: bytes, held: Any, max_seconds: float = math.inf) -> None:
+    def __init__(self, client: AnyClient, path: bytes, held: Any, max_seconds: float = math.inf) -> None:
         super().__init__(client, path, held)
         self._entry: Entry = held._place.entry
         self._began_at = lease_now()
@@ -112,7 +113,7 @@ class Run(Held[Face]):
     def _duration_ms(self) -> int:
         return round((lease_now() - self._began_at) * 1000)
 
-    @both_faces
+    @both.steps
     def finish(self, error: str = "") -> Steps[None]:
         """Records the outcome "ok", or "failed" with an `error`. Raises NotHeld if the run counts as dead."""
         try:
@@ -120,7 +121,7 @@ class Run(Held[Face]):
         finally:
             yield from self._release()
 
-    @both_faces
+    @both.steps
     def give_up(self) -> Steps[None]:
         """Ends the run as if its worker had died. The rule `died` decides whether it is repeated. A run that
         was ended has failed instead."""

@@ -11,7 +11,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client.blocking.lowlevel import LowLevel
-from kvstore.client.ops.cluster import BlockingCluster
+from kvstore.client.ops.cluster import Cluster
 from kvstore.client.ops.snapshot import SavedSnapshot, save_steps
 from kvstore.client.steps import Begin, Steps
 from kvstore.errors import AssentError, DeadlineExceeded
@@ -101,8 +101,8 @@ class Nodes:
         return [(endpoint, type(request).__name__) for endpoint, request in self.asked]
 
 
-def cluster_of(nodes: Nodes) -> BlockingCluster:
+def cluster_of(nodes: Nodes) -> Cluster:
     def ask(call: Any, timeout_seconds: float | None) -> Any:
         raise AssertionError("nobody is asked for the membership")
 
-    return BlockingCluster(ask, nodes.lowlevel().run, (A,))
+    return Cluster(ask, nodes.lowlevel().run, (A,))

@@ -158,7 +158,7 @@ def test_an_answer_that_names_the_members_is_learned_from() -> None:
 
 def test_a_spare_is_added_with_one_request() -> None:
     members = PretendedMembers()
-    cluster: Cluster[Membership] = Cluster(lambda call, _: call.decode(members.result_of(call)))
+    cluster = Cluster(lambda call, _: call.decode(members.result_of(call)), None, ())
     assert isinstance(cluster.add_member("n4", "tcp://h:1", spare=True), Membership)
     assert members.requests == [[11, "n4", "tcp://h:1"]]
 

@@ -8,9 +8,8 @@ from copy import deepcopy
 
 import pytest
 
-from kvstore.client import AsyncClient, Client
-from kvstore.client.faces import both_faces
-from kvstore.client.steps import FaceStep, Sleep
+from kvstore.client import AsyncClient, Client, both
+from kvstore.client.steps import CustomStep, Sleep
 from kvstore.errors import EmptyKey, KeyNotFound
 from kvstore.recipes import Cache, Counter, Partitioner, Queue, RateLimit, ReadLock, Registry
 from kvstore.recipes.recipe_base import Recipe
@@ -21,7 +20,7 @@ class Told(Recipe):
 
     told = ()
 
-    @both_faces
+    @both.steps
     def ask(self, what):
         """Asks it."""
         try:
@@ -31,7 +30,7 @@ class Told(Recipe):
             raise
 
 
-class Refused(FaceStep):
+class Refused(CustomStep):
     def block(self):
         raise KeyNotFound(b"/x")
 

@@ -9,8 +9,17 @@ from typing import assert_type
 
 from pydantic import BaseModel
 
-from kvstore.client import AsyncClient, AsyncLeadership, AsyncLock, Client, KeyValue, Limits, Lock, Plan
-from kvstore.client.aio.client import AsyncAttempt
+from kvstore.client import (
+    AsyncClient,
+    AsyncLeadership,
+    AsyncLock,
+    Attempt,
+    Client,
+    KeyValue,
+    Limits,
+    Lock,
+    Plan,
+)
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import TreeDeleted
 from kvstore.recipes import Cache, Counter, Job, Partitioner, Queue, ReadLock, Registry
@@ -120,7 +129,7 @@ async def started_followers(client: AsyncClient) -> None:
         await plain_followers(settings, cache)
 
 
-async def replace(store: AsyncAttempt) -> int:
+async def replace(store: Attempt[AsyncClient]) -> int:
     item = await store.get("/n")
     store.delete("/n")
     await store.put("/m", b"" if item is None else item.value)

@@ -45,7 +45,7 @@ class Cluster:
         pass
 
     @property
-    def users(self) -> Users[Any, Any, Any]:
+    def users(self) -> Users:
         return Users(self._carry_out)
 
     def _carry_out(self, steps: Generator[Call, Any, Any], timeout_seconds: float | None) -> Any:

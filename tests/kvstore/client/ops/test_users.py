@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from kvstore.base import codes
@@ -12,7 +10,7 @@ from kvstore.client.ops.users import Users, rights_of
 from tests.kvstore.client.pretended_members import Cluster
 
 
-def users_of(cluster: Cluster) -> Users[Any, Any, Any]:
+def users_of(cluster: Cluster) -> Users:
     return Users(cluster.carry_out)
 
 
