@@ -13,8 +13,7 @@ from typing import Final
 
 from kvstore.base.codes import FINISH, TAKE
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks.queue import KeptLease
-from kvstore.client.locks.turn import Turn
+from kvstore.client.locks.line import KeptLease, Turn
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.recipes import decided, recipe_call
 from kvstore.client.ops.txn import Compare, Operation

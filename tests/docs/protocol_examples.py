@@ -9,7 +9,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.base.codes import CLIENTS, WAIT
-from kvstore.client.locks.queue import Place
+from kvstore.client.locks.line import Place
 from kvstore.client.ops.txn import transaction_call
 from kvstore.protocol import watch
 from kvstore.protocol.admin import ListMembers, encode_admin

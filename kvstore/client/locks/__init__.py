@@ -1,1 +1,1 @@
-"""Locks and elections, as steps that both clients carry out. Begin with `queue.py`."""
+"""Locks and elections, as steps that both clients carry out. Begin with `line.py`."""

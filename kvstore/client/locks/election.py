@@ -13,7 +13,7 @@ from kvstore.client import both
 from kvstore.client.arguments import Seconds, to_seconds
 from kvstore.client.both import AnyClient, OfClient
 from kvstore.client.locks.contenders import find_first
-from kvstore.client.locks.queue import checked_name
+from kvstore.client.locks.line import checked_name
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import FOREVER, Change, Steps

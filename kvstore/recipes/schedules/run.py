@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore.client import both
 from kvstore.client.both import AnyClient
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks.queue import KeptLease, Place
+from kvstore.client.locks.line import KeptLease, Place
 from kvstore.client.logger import client_log
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps

@@ -12,8 +12,7 @@ from actors.memory_transport import MemoryFrame
 from kvstore.client.engine.keepalive import BaseLease
 from kvstore.client.engine.watches import Phase, Watch
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
-from kvstore.client.locks.queue import Place
-from kvstore.client.locks.turn import Turn
+from kvstore.client.locks.line import Place, Turn
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import grant_call, keep_alive_call, revoke_call
 from kvstore.client.steps import Ask, Change, Sleep, Steps

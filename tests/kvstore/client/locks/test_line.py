@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks import queue as lock_queue
+from kvstore.client.locks import line
 from kvstore.client.ops.txn import transaction_call
 from kvstore.client.steps import Ask, Change
 from kvstore.errors import EmptyKey, Overloaded, TooLarge
@@ -227,29 +227,29 @@ def test_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
     store = Store()
     first, second = queue(store, 2)
     key, token = first.place.key, first.place.token
-    assert store.commit(lock_queue.proclamation(key, token, "new")).succeeded
+    assert store.commit(line.proclamation(key, token, "new")).succeeded
     assert store.get(key) == b"new"
     store.delete(key)
     store.put(key, b"another's")
-    assert not store.commit(lock_queue.proclamation(key, token, "late")).succeeded
+    assert not store.commit(line.proclamation(key, token, "late")).succeeded
     assert store.get(key) == b"another's" and store.get(second.place.key) == b""
 
 
 def test_a_proclamation_leaves_the_lease() -> None:
     store = Store()
     [leader] = queue(store, 1)
-    store.commit(lock_queue.proclamation(leader.place.key, leader.place.token, "new"))
+    store.commit(line.proclamation(leader.place.key, leader.place.token, "new"))
     store.revoke(leader.id)
     assert store.keys() == []
 
 
 def test_names() -> None:
     for name in ("/locks/a", b"/locks/a", "/locks/a/", b"/locks/a//"):
-        assert lock_queue.checked_name(name) == b"/locks/a"
+        assert line.checked_name(name) == b"/locks/a"
     for name in ("", b"", "/", "//"):
         with pytest.raises(EmptyKey):
-            lock_queue.checked_name(name)
+            line.checked_name(name)
     with pytest.raises(TooLarge):
-        lock_queue.checked_name("x" * (protocol.MAX_KEY_BYTES - 16))
+        line.checked_name("x" * (protocol.MAX_KEY_BYTES - 16))
     with pytest.raises(TypeError):
-        lock_queue.checked_name(5)  # type: ignore[arg-type]
+        line.checked_name(5)  # type: ignore[arg-type]
