@@ -21,7 +21,7 @@ import zmq
 from kvstore.client import AssentError, Client
 from kvstore.client.ops.kv import key_call
 from kvstore.recipes import Queue, Registry, Semaphore, WriteLock
-from tests.kvstore.recipes.faces import FACES, Face, in_thread
+from tests.kvstore.recipes.either_client import CLIENTS, EitherClient, in_thread
 from tests.lab.outage_judge import Facts, Leased, Pulse, Waited
 from tests.lab.waiters import LONG_TTL, WAITS, begin_in_block, end_turn, held_up, leases_of
 
@@ -38,20 +38,20 @@ class Residents:
     def __init__(self, facts: Facts, endpoints: dict[str, str], ports: dict[str, str], rng: Random) -> None:
         self._facts, self._rng = facts, rng
         self._is_done, self._is_over = threading.Event(), threading.Event()
-        self._faces = [Face(name, list(endpoints.values())) for name in FACES]
-        blocking = self._faces[0]
+        self._clients = [EitherClient(name, list(endpoints.values())) for name in CLIENTS]
+        blocking = self._clients[0]
         self._observers = [in_thread(self._pulse, blocking.client(timeout_seconds=1.0))]
         for node, endpoint in endpoints.items():
             self._observers.append(in_thread(self._read, blocking.client([endpoint]), node, endpoint))
             self._observers.append(in_thread(self._subscribe, node, ports[node]))
         self._rival = blocking.client(timeout_seconds=3 * PATIENT_SECONDS)
-        self._kinds = {face: cycle(rng.sample([*WAITS], len(WAITS))) for face in self._faces}
+        self._kinds = {either: cycle(rng.sample([*WAITS], len(WAITS))) for either in self._clients}
         self._working = [self._repeat(self._die, blocking, 1.0)]
-        for face in self._faces:
-            self._working += [self._repeat(self._hold, face, seconds) for seconds in (0.5, 1.0, 5.0)]
-            self._working += [self._repeat(self._register, face, seconds) for seconds in (1.0, 5.0)]
-            self._working += [self._repeat(self._work, face, PATIENT_SECONDS) for _ in range(2)]
-            self._working += [self._repeat(self._wait, face, seconds) for seconds in (0.5, 1.0, 1.0, 5.0)]
+        for either in self._clients:
+            self._working += [self._repeat(self._hold, either, seconds) for seconds in (0.5, 1.0, 5.0)]
+            self._working += [self._repeat(self._register, either, seconds) for seconds in (1.0, 5.0)]
+            self._working += [self._repeat(self._work, either, PATIENT_SECONDS) for _ in range(2)]
+            self._working += [self._repeat(self._wait, either, seconds) for seconds in (0.5, 1.0, 1.0, 5.0)]
 
     def let_go(self) -> None:
         """All programs end their blocks. This raises what no outage explains."""
@@ -67,17 +67,19 @@ class Residents:
     def close(self) -> None:
         self._is_done.set()
         self._is_over.set()
-        for face in self._faces:
-            face.close()
+        for either in self._clients:
+            either.close()
 
-    def _repeat(self, step: Callable[[Face, Any, str, Random], None], face: Face, seconds: float) -> Future:
-        client, rng = face.client(timeout_seconds=seconds), Random(self._rng.getrandbits(64))
+    def _repeat(
+        self, step: Callable[[EitherClient, Any, str, Random], None], either: EitherClient, seconds: float
+    ) -> Future:
+        client, rng = either.client(timeout_seconds=seconds), Random(self._rng.getrandbits(64))
         name = f"{BASE}/{step.__name__.strip('_')}-{rng.getrandbits(32):x}"
 
         def repeat() -> None:
             while not self._is_done.wait(STEP_SECONDS):
                 with suppress(AssentError):
-                    step(face, client, name, rng)
+                    step(either, client, name, rng)
 
         return in_thread(repeat)
 
@@ -93,43 +95,43 @@ class Residents:
         if lease is not None and lease.id in self._facts.leases:
             self._facts.leases[lease.id].given_up_at = monotonic()
 
-    def _die(self, _: Face, client: Client, name: str, rng: Random) -> None:
+    def _die(self, _: EitherClient, client: Client, name: str, rng: Random) -> None:
         """A holder that dies at once. Its key shows how the cluster counts."""
         asked_at, lease = monotonic(), client.grant_lease(rng.choice(TTLS))
         self._facts.leases[lease.id] = Leased("dead key", lease.ttl_seconds, asked_at, dead_since=monotonic())
         client.put(f"{name}/{lease.id}", "", lease=lease.id)
         self._is_done.wait(0.3)
 
-    def _hold(self, face: Face, client: Any, name: str, rng: Random) -> None:
+    def _hold(self, either: EitherClient, client: Any, name: str, rng: Random) -> None:
         """Its work takes a while to stop, so that a lock that is revoked at its loss is seen."""
         ttl_seconds = rng.choice((*TTLS, *[LONG_TTL] * 3))
         lock = client.lock(name, ttl_seconds=ttl_seconds, wait_seconds=1.0, reentrant=False)
-        held = face.begin(lock.acquire).result()
+        held = either.begin(lock.acquire).result()
         until = monotonic() + rng.uniform(0.0, rng.choice((1.0, 20.0)))
         while monotonic() < until and not held.lost.is_set() and not self._is_done.wait(STEP_SECONDS):
             self._note("lock", held._lease)
         if held.lost.is_set():
             self._is_done.wait(rng.uniform(0.0, 15.0))
         self._give_up(held._lease)
-        face.begin(held.release).result()
+        either.begin(held.release).result()
 
-    def _register(self, face: Face, client: Any, name: str, rng: Random) -> None:
+    def _register(self, either: EitherClient, client: Any, name: str, rng: Random) -> None:
         registry = Registry(client, name, ttl_seconds=rng.choice(TTLS))
-        instance = face.begin(registry.register, "shop", f"host-{rng.getrandbits(32)}:80").result()
+        instance = either.begin(registry.register, "shop", f"host-{rng.getrandbits(32)}:80").result()
         until, leases = monotonic() + rng.uniform(10.0, 90.0), set()
         while monotonic() < until and not self._is_done.wait(STEP_SECONDS):
             leases.add(lease := instance._lease)
             self._note("registration", lease)
         for lease in leases:
             self._give_up(lease)
-        face.begin(instance.deregister).result()
+        either.begin(instance.deregister).result()
 
-    def _work(self, face: Face, client: Any, name: str, rng: Random) -> None:
+    def _work(self, either: EitherClient, client: Any, name: str, rng: Random) -> None:
         """Stops at `lost`, as the manual advises."""
         jobs = Queue(client, name, ttl_seconds=rng.choice(TTLS[:3]), retry_seconds=0)
-        if not face.begin(jobs.length).result():
+        if not either.begin(jobs.length).result():
             self._facts.jobs[value := b"job %x" % rng.getrandbits(64)] = False
-            face.begin(jobs.put, value).result()
+            either.begin(jobs.put, value).result()
 
         def work(job: Any) -> None:
             until = monotonic() + rng.uniform(3.0, 12.0)
@@ -138,14 +140,14 @@ class Residents:
                     return
             self._facts.jobs[job.value] = True
 
-        face.within(face.begin(jobs.take, wait_seconds=1.0).result(), work).result()
+        either.within(either.begin(jobs.take, wait_seconds=1.0).result(), work).result()
 
-    def _wait(self, face: Face, client: Any, name: str, rng: Random) -> None:
+    def _wait(self, either: EitherClient, client: Any, name: str, rng: Random) -> None:
         """Waits without a deadline for a rival, which lets go at any time, also in an outage."""
-        kind, name = next(self._kinds[face]), f"{name}/{rng.getrandbits(32):x}"
+        kind, name = next(self._kinds[either]), f"{name}/{rng.getrandbits(32):x}"
         ended: Future[float] = Future()
         with held_up(kind, self._rival, name, ended.done):
-            outer, waiting = self._begin_wait(face, client, kind, name, rng)
+            outer, waiting = self._begin_wait(either, client, kind, name, rng)
             waiting.add_done_callback(lambda _: ended.set_result(monotonic()))
             while not ((leases := leases_of(client)) or kind == "barrier"):
                 if wait([ended], STEP_SECONDS).done:
@@ -160,13 +162,15 @@ class Residents:
             self._facts.waits.append(waited._replace(has_same_lease={*leases_of(client)} <= {*leases}))
         elif leases or kind == "barrier":  # otherwise its first contact has failed
             self._facts.waits.append(waited._replace(error=type(error).__name__))
-        face.begin(end_turn, waiting.result()).result()
+        either.begin(end_turn, waiting.result()).result()
 
-    def _begin_wait(self, face: Face, client: Any, kind: str, name: str, rng: Random) -> tuple[Any, Future]:
+    def _begin_wait(
+        self, either: EitherClient, client: Any, kind: str, name: str, rng: Random
+    ) -> tuple[Any, Future]:
         """Half of the blocking waits are inside a block. Its lease is not among those of the waiter."""
         asking = WAITS[kind], client, name, rng.choice(TTLS)
-        if face.is_awaited or kind == "barrier" or rng.random() < 0.5:
-            return None, face.begin(*asking)
+        if either.is_awaited or kind == "barrier" or rng.random() < 0.5:
+            return None, either.begin(*asking)
         recipe, *size = rng.choice([(Client.lock,), (WriteLock,), (Semaphore, 1)])
         block = recipe(self._rival, f"{name}-outer", *size, ttl_seconds=rng.choice(TTLS), reentrant=False)
         return begin_in_block(block, *asking)

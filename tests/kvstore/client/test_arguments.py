@@ -79,22 +79,22 @@ def test_what_is_like_bytes_is_a_key_or_a_value() -> None:
         assert Operation.put(alike, alike).item[1:3] == (b"a", b"a")  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("face", [Client, AsyncClient])
+@pytest.mark.parametrize("make", [Client, AsyncClient])
 def test_without_endpoints_it_goes_where_the_command_line_goes(
-    face: Callable[..., Client], monkeypatch: pytest.MonkeyPatch
+    make: Callable[..., Client], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     [option] = [each for each in cli.params if each.name == "endpoints"]
     assert (option.envvar, option.default) == (VARIABLE, LOCAL_CLUSTER)
     other = "ipc://x" if IS_POSIX else "tcp://127.0.0.1:2"
     for value, expected in (("", LOCAL_CLUSTER), (f"{ENDPOINT}, {other}", f"{ENDPOINT},{other}")):
         monkeypatch.setenv("ASSENT_ENDPOINTS", value)
-        client = face()
+        client = make()
         assert ",".join(client._engine.core.links.configured) == expected
         if isinstance(client, Client):
             client.close()
     monkeypatch.setenv("ASSENT_ENDPOINTS", "http://127.0.0.1:7001")
     with pytest.raises(ValueError, match=r"^ASSENT_ENDPOINTS: 'http://127\.0.* does not begin with tcp://"):
-        face()
+        make()
 
 
 @pytest.mark.parametrize("module", [errors, client_errors])

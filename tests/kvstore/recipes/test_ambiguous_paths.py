@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import AmbiguousPath, AsyncClient
 from kvstore.recipes import Cache, Registry
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 
 def walk(client, path):
@@ -35,28 +35,28 @@ USES = {
 
 
 @pytest.mark.parametrize("use", USES)
-def test_a_bare_path_is_refused_only_while_it_is_ambiguous(face, use):
-    client = face.client()
-    face.do(client.put, "/app/y", "1")
-    face.do(client.put, "app-x", "1")
+def test_a_bare_path_is_refused_only_while_it_is_ambiguous(either, use):
+    client = either.client()
+    either.do(client.put, "/app/y", "1")
+    either.do(client.put, "app-x", "1")
     for key in ("app", "app/x"):
-        face.do(client.put, key, "1")
+        either.do(client.put, key, "1")
         with pytest.raises(AmbiguousPath, match="write '/app'"):
-            face.do(USES[use], client, "app/")
-        assert face.do(client.get, "/app/y") and face.do(client.delete, key).deleted
+            either.do(USES[use], client, "app/")
+        assert either.do(client.get, "/app/y") and either.do(client.delete, key).deleted
     if use != "a new user":  # the fake cluster has no addresses of members
-        face.do(USES[use], client, "app/")
+        either.do(USES[use], client, "app/")
 
 
-def test_a_part_has_no_bare_keys_and_its_copy_checks_its_path(face):
-    client = face.client()
+def test_a_part_has_no_bare_keys_and_its_copy_checks_its_path(either):
+    client = either.client()
     for key in ("/app/db/x", "db/x", "app/x"):
-        face.do(client.put, key, "1")
-    assert [item.key for item in face.do(walk, client.under("/app"), "db")] == [b"/db/x"]
+        either.do(client.put, key, "1")
+    assert [item.key for item in either.do(walk, client.under("/app"), "db")] == [b"/db/x"]
     copied = copy.copy(client.under("app"))
     with pytest.raises(AmbiguousPath):
-        face.do(copied.get, "/db/x")
-    face.do(copied.close)
+        either.do(copied.get, "/db/x")
+    either.do(copied.close)
 
 
 def test_calls_that_wait_for_the_check_keep_their_order_and_a_watch_delivers_nothing(cluster):
@@ -76,10 +76,10 @@ def test_calls_that_wait_for_the_check_keep_their_order_and_a_watch_delivers_not
     asyncio.run(main())
 
 
-def test_a_registry_without_a_slash_finds_what_it_has_registered(face):
-    client = face.client()
-    face.do(client.put, "/services/web/other:80", "")
+def test_a_registry_without_a_slash_finds_what_it_has_registered(either):
+    client = either.client()
+    either.do(client.put, "/services/web/other:80", "")
     registry = Registry(client, "services")
-    registration = face.do(registry.register, "web", "host:80")
-    assert list(face.do(registry.find("web").start)) == [b"host:80"]
-    face.do(registration.deregister)
+    registration = either.do(registry.register, "web", "host:80")
+    assert list(either.do(registry.find("web").start)) == [b"host:80"]
+    either.do(registration.deregister)

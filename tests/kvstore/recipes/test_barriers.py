@@ -16,43 +16,43 @@ from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
 from kvstore.recipes.double_barrier import _Member
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
-from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 
 SIZE = 3
 ROUNDS = 4
 
 
-def end(face, held):
+def end(either, held):
     """The cluster ends the lease of a client that was killed."""
     held._lease.release()
-    face.do(face.client().revoke_lease, held._lease.id)
+    either.do(either.client().revoke_lease, held._lease.id)
 
 
-def test_a_barrier_is_closed_while_anybody_holds_it(face, cluster):
-    barrier = Barrier(face.client(), "/barrier", value="the schema changes")
-    assert face.do(barrier.wait)
-    first, second = face.do(barrier.acquire), face.do(barrier.acquire)
-    assert [item.value for item in face.do(barrier.members)] == [b"the schema changes"] * 2
-    assert not face.do(barrier.wait, wait_seconds=0)
+def test_a_barrier_is_closed_while_anybody_holds_it(either, cluster):
+    barrier = Barrier(either.client(), "/barrier", value="the schema changes")
+    assert either.do(barrier.wait)
+    first, second = either.do(barrier.acquire), either.do(barrier.acquire)
+    assert [item.value for item in either.do(barrier.members)] == [b"the schema changes"] * 2
+    assert not either.do(barrier.wait, wait_seconds=0)
 
     def looks():
         return sum(request.kind == protocol.READ for node in cluster.nodes.values() for request in node.seen)
 
     before = looks()
-    waiting = [face.begin(Barrier(face.client(), "/barrier").wait) for _ in range(5)]
+    waiting = [either.begin(Barrier(either.client(), "/barrier").wait) for _ in range(5)]
     wait_for(lambda: looks() == before + 5)
-    face.do(second.release)
+    either.do(second.release)
     # The change wakes them all, and each looks whether anybody is left.
     wait_for(lambda: looks() == before + 10 or any(each.done() for each in waiting))
     cluster.kill("n1")
     cluster.lead("n2")
-    assert not face.do(barrier.wait, wait_seconds=0.05)
+    assert not either.do(barrier.wait, wait_seconds=0.05)
     assert not any(each.done() for each in waiting)
-    end(face, first)  # nobody is left who could open it
+    end(either, first)  # nobody is left who could open it
     assert all(each.result(WAIT_SECONDS) for each in waiting)
 
 
-def test_rounds_begin_and_end_together(face):
+def test_rounds_begin_and_end_together(either):
     """A member that has finished joins the next round at once, while others have not left the former one."""
     inside, finished, lock = [0] * ROUNDS, [0] * ROUNDS, threading.Lock()
 
@@ -68,87 +68,89 @@ def test_rounds_begin_and_end_together(face):
 
         return body
 
-    barriers = [DoubleBarrier(face.client(), "/rounds", SIZE) for _ in range(SIZE)]
+    barriers = [DoubleBarrier(either.client(), "/rounds", SIZE) for _ in range(SIZE)]
     for number in range(ROUNDS):
-        done = [face.within(barrier, take_part(number)) for barrier in barriers]
+        done = [either.within(barrier, take_part(number)) for barrier in barriers]
         assert len({each.result(WAIT_SECONDS) for each in done}) == SIZE
         assert finished[number] == SIZE
-    assert face.do(face.client().prefix, "/rounds").count == 0
+    assert either.do(either.client().prefix, "/rounds").count == 0
 
 
-def test_rounds_go_on_whichever_answer_is_lost(face, unanswered):
-    clients = [face.client() for _ in range(2)]
+def test_rounds_go_on_whichever_answer_is_lost(either, unanswered):
+    clients = [either.client() for _ in range(2)]
     for client in clients:
-        face.do(client.put, "/a", "1")  # opens its session
+        either.do(client.put, "/a", "1")  # opens its session
     for write in range(7):  # two leases, two members, the round, and the ends of the members
         with unanswered(write):
             barriers = [DoubleBarrier(client, "/rounds", 2) for client in clients]
-            done = [face.within(barrier, lambda held: held.token) for barrier in barriers]
+            done = [either.within(barrier, lambda held: held.token) for barrier in barriers]
             assert len({each.result(WAIT_SECONDS) for each in done}) == 2
-        assert face.do(clients[0].prefix, "/rounds").count == 0
+        assert either.do(clients[0].prefix, "/rounds").count == 0
 
 
-def test_no_member_leaves_its_block_before_all_have_finished(face):
+def test_no_member_leaves_its_block_before_all_have_finished(either):
     goes_on = threading.Event()
-    quick = face.within(DoubleBarrier(face.client(), "/rounds", 2), lambda held: held.token)
-    slow = face.within(DoubleBarrier(face.client(), "/rounds", 2), lambda _: goes_on.wait(WAIT_SECONDS))
-    client = face.client()
-    wait_for(lambda: face.do(client.get, "/rounds/round") is not None)
-    wait_for(lambda: face.do(client.prefix, "/rounds/members/").count == 1)
+    quick = either.within(DoubleBarrier(either.client(), "/rounds", 2), lambda held: held.token)
+    slow = either.within(DoubleBarrier(either.client(), "/rounds", 2), lambda _: goes_on.wait(WAIT_SECONDS))
+    client = either.client()
+    wait_for(lambda: either.do(client.get, "/rounds/round") is not None)
+    wait_for(lambda: either.do(client.prefix, "/rounds/members/").count == 1)
     assert not quick.done()
     goes_on.set()
     assert quick.result(WAIT_SECONDS) and slow.result(WAIT_SECONDS)
 
 
-def test_a_round_with_too_few_members_does_not_begin(face):
-    barrier = DoubleBarrier(face.client(), "/rounds", 2, wait_seconds=0)
+def test_a_round_with_too_few_members_does_not_begin(either):
+    barrier = DoubleBarrier(either.client(), "/rounds", 2, wait_seconds=0)
     with pytest.raises(RoundNotBegun, match="no round of /rounds has begun"):
-        face.do(barrier.acquire)
-    assert face.do(face.client().prefix, "/rounds").count == 0
+        either.do(barrier.acquire)
+    assert either.do(either.client().prefix, "/rounds").count == 0
 
 
 @pytest.mark.full
-def test_a_killed_member_holds_up_the_others_no_longer_than_leases_last(face):
+def test_a_killed_member_holds_up_the_others_no_longer_than_leases_last(either):
     """Nobody is left who deletes the key of the round. Those that leave do it, or those that come."""
-    killed = face.begin(DoubleBarrier(face.client(), "/rounds", 2, ttl_seconds=2).acquire)
-    other = face.within(DoubleBarrier(face.client(), "/rounds", 2, ttl_seconds=2), lambda held: held.token)
-    end(face, killed.result(WAIT_SECONDS))
+    killed = either.begin(DoubleBarrier(either.client(), "/rounds", 2, ttl_seconds=2).acquire)
+    other = either.within(
+        DoubleBarrier(either.client(), "/rounds", 2, ttl_seconds=2), lambda held: held.token
+    )
+    end(either, killed.result(WAIT_SECONDS))
     assert other.result(WAIT_SECONDS)
-    last = face.do(DoubleBarrier(face.client(), "/rounds", 1).acquire)
-    end(face, last)
-    assert face.do(face.client().get, "/rounds/round") is not None
-    assert face.within(DoubleBarrier(face.client(), "/rounds", 1), lambda held: True).result(WAIT_SECONDS)
+    last = either.do(DoubleBarrier(either.client(), "/rounds", 1).acquire)
+    end(either, last)
+    assert either.do(either.client().get, "/rounds/round") is not None
+    assert either.within(DoubleBarrier(either.client(), "/rounds", 1), lambda held: True).result(WAIT_SECONDS)
 
 
 @pytest.mark.full
-def test_a_member_that_was_killed_while_it_waited_does_not_count(face):
-    client = face.client()
+def test_a_member_that_was_killed_while_it_waited_does_not_count(either):
+    client = either.client()
 
     def waiting(count):
-        wait_for(lambda: face.do(client.prefix, "/rounds/members/").count == count)
+        wait_for(lambda: either.do(client.prefix, "/rounds/members/").count == count)
 
-    killed = face.begin(DoubleBarrier(face.client(), "/rounds", 2).acquire)
+    killed = either.begin(DoubleBarrier(either.client(), "/rounds", 2).acquire)
     waiting(1)
-    [member] = face.do(client.prefix, "/rounds/members/").items
-    face.do(client.revoke_lease, member.lease)
+    [member] = either.do(client.prefix, "/rounds/members/").items
+    either.do(client.revoke_lease, member.lease)
     with pytest.raises(NotHeld):
         killed.result(WAIT_SECONDS)
-    second = face.within(DoubleBarrier(face.client(), "/rounds", 2), lambda held: held.token)
+    second = either.within(DoubleBarrier(either.client(), "/rounds", 2), lambda held: held.token)
     waiting(1)
-    assert face.do(client.get, "/rounds/round") is None
-    third = face.within(DoubleBarrier(face.client(), "/rounds", 2), lambda held: held.token)
+    assert either.do(client.get, "/rounds/round") is None
+    third = either.within(DoubleBarrier(either.client(), "/rounds", 2), lambda held: held.token)
     assert second.result(WAIT_SECONDS) < third.result(WAIT_SECONDS)
 
 
-def test_an_exception_ends_the_part_of_one_member(face):
+def test_an_exception_ends_the_part_of_one_member(either):
     def fail(_):
         raise ZeroDivisionError
 
-    barrier = DoubleBarrier(face.client(), "/rounds", 1)
+    barrier = DoubleBarrier(either.client(), "/rounds", 1)
     for _ in range(2):
         with pytest.raises(ZeroDivisionError):
-            face.within(barrier, fail).result(WAIT_SECONDS)
-    assert face.do(face.client().prefix, "/rounds").count == 0
+            either.within(barrier, fail).result(WAIT_SECONDS)
+    assert either.do(either.client().prefix, "/rounds").count == 0
 
 
 def member_of(store, size, wait_seconds=60.0):

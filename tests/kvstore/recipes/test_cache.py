@@ -15,7 +15,7 @@ from tests.harness.balancer import Balancer
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
 from tests.kvstore.client.forked_child import told_by_child
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 from tests.kvstore.recipes.started_cache import caught_up, read, started
 
 
@@ -25,19 +25,19 @@ def writer(cluster):
         yield client
 
 
-def test_it_has_what_is_below_its_path_and_follows_it(face, writer):
+def test_it_has_what_is_below_its_path_and_follows_it(either, writer):
     for key in ("/app", "/app-b", "/app/a", "/app/b/c", "/app2/a"):
         writer.put(key, key[1:])
-    with started(face, "/app/") as following:
-        assert read(face, following, "copy") == {b"a": b"app/a", b"b/c": b"app/b/c"}
+    with started(either, "/app/") as following:
+        assert read(either, following, "copy") == {b"a": b"app/a", b"b/c": b"app/b/c"}
         writer.put("/app/new", "1")
         writer.delete("/app/a")
         writer.put("/app-b", "2")
-        assert caught_up(face, following) == {b"b/c": b"app/b/c", b"new": b"1"}
+        assert caught_up(either, following) == {b"b/c": b"app/b/c", b"new": b"1"}
         assert following.revision == writer.get("/app-b").mod_revision
-        assert read(face, following, "item", "new") == writer.get("/app/new")
-    with started(face, "/ap", prefix=True) as following:
-        assert read(face, following, "__len__") == 5
+        assert read(either, following, "item", "new") == writer.get("/app/new")
+    with started(either, "/ap", prefix=True) as following:
+        assert read(either, following, "__len__") == 5
 
 
 def test_it_is_a_mapping(writer, cluster):
@@ -53,14 +53,14 @@ def test_it_is_a_mapping(writer, cluster):
             following["b"]
 
 
-def test_before_its_start_it_is_not_taken_for_an_empty_one(face):
-    following = Cache(face.client(), "/app")
+def test_before_its_start_it_is_not_taken_for_an_empty_one(either):
+    following = Cache(either.client(), "/app")
     with pytest.raises(RuntimeError, match=r"until start\(\)"):
-        face.do(len, following)
+        either.do(len, following)
     assert following.age_seconds() == float("inf")
 
 
-def test_on_change_is_told_of_each_change_and_first_of_what_is_there(face, writer, caplog):
+def test_on_change_is_told_of_each_change_and_first_of_what_is_there(either, writer, caplog):
     writer.put("/app/a", "1")
     told = []
 
@@ -68,26 +68,26 @@ def test_on_change_is_told_of_each_change_and_first_of_what_is_there(face, write
         told.append(change)
         raise ValueError("no")
 
-    with started(face, "/app", on_change=take) as following:
+    with started(either, "/app", on_change=take) as following:
         assert told == [Changed(b"a", b"1", None)]
         writer.txn().then(Operation.put("/app/b", "2"), Operation.delete("/app/a")).commit()
         writer.put("/app/b", "3")
-        caught_up(face, following)
+        caught_up(either, following)
         wait_for(lambda: len(told) == 4)
     assert set(told[1:3]) == {Changed(b"a", None, b"1"), Changed(b"b", b"2", None)}
     assert told[3] == Changed(b"b", b"3", b"2")
     wait_for(lambda: caplog.text.count("event=callback_failed callback=on_change") == 4)
 
 
-def test_a_reader_never_sees_a_part_of_a_revision_and_never_the_past(face, writer):
+def test_a_reader_never_sees_a_part_of_a_revision_and_never_the_past(either, writer):
     """Two keys are always put together. Reading goes on in a loop while they change, and a leader dies."""
     both = [Operation.put("/app/a", "0"), Operation.put("/app/b", "0")]
     writer.txn().then(*both).commit()
-    with started(face, "/app") as following:
+    with started(either, "/app") as following:
         being_read = following._copy
         as_it_was = being_read.copy()
         writer.txn().then(*both).commit()
-        caught_up(face, following)
+        caught_up(either, following)
         assert being_read == as_it_was
         done = threading.Event()
 
@@ -100,69 +100,69 @@ def test_a_reader_never_sees_a_part_of_a_revision_and_never_the_past(face, write
         threading.Thread(target=write, daemon=True).start()
         last = 0
         while not done.is_set():
-            seen = read(face, following, "copy")
+            seen = read(either, following, "copy")
             assert seen[b"a"] == seen[b"b"] and int(seen[b"a"]) >= last
             last = int(seen[b"a"])
-        assert caught_up(face, following) == {b"a": b"79", b"b": b"79"}
+        assert caught_up(either, following) == {b"a": b"79", b"b": b"79"}
 
 
-def test_it_misses_nothing_when_the_leader_is_killed(face, cluster, writer):
-    with started(face, "/app") as following:
+def test_it_misses_nothing_when_the_leader_is_killed(either, cluster, writer):
+    with started(either, "/app") as following:
         writer.put("/app/a", "1")
         cluster.kill("n1")
         cluster.lead("n2")
         writer.put("/app/b", "2")
-        assert caught_up(face, following) == {b"a": b"1", b"b": b"2"}
+        assert caught_up(either, following) == {b"a": b"1", b"b": b"2"}
         cluster.revive("n1")
         writer.delete("/app/a")
-        assert caught_up(face, following) == {b"b": b"2"}
+        assert caught_up(either, following) == {b"b": b"2"}
 
 
-def test_a_compaction_that_overtakes_it_costs_one_more_read_and_tells_the_difference(face, cluster, writer):
+def test_a_compaction_that_overtakes_it_costs_one_more_read_and_tells_the_difference(either, cluster, writer):
     for name in "abc":
         writer.put(f"/app/{name}", "1")
     told = []
-    with started(face, "/app", on_change=told.append) as following:
+    with started(either, "/app", on_change=told.append) as following:
         told.clear()
-        face.do(following.catch_up)
+        either.do(following.catch_up)
         cluster.compact_unseen(
             protocol.delete_body(0, 0, 0, b"/app/a"),
             protocol.put_body(0, 0, 0, b"/app/b", b"2"),
             protocol.put_body(0, 0, 0, b"/app/d", b"2"),
             protocol.delete_body(0, 0, 0, b"/app/d"),
         )
-        assert caught_up(face, following) == {b"b": b"2", b"c": b"1"}
+        assert caught_up(either, following) == {b"b": b"2", b"c": b"1"}
         writer.put("/app/e", "3")
-        assert caught_up(face, following)[b"e"] == b"3"
+        assert caught_up(either, following)[b"e"] == b"3"
     assert told == [Changed(b"a", None, b"1"), Changed(b"b", b"2", b"1"), Changed(b"e", b"3", None)]
 
 
-def test_messages_that_are_lost_are_made_good(face, cluster, writer):
-    with started(face, "/app") as following:
+def test_messages_that_are_lost_are_made_good(either, cluster, writer):
+    with started(either, "/app") as following:
         for node in cluster.nodes.values():
             node.stream_messages_to_lose = 2
         for name in "abcd":
             writer.put(f"/app/{name}", "1")
-        assert sorted(caught_up(face, following)) == [b"a", b"b", b"c", b"d"]
+        assert sorted(caught_up(either, following)) == [b"a", b"b", b"c", b"d"]
 
 
-def test_it_leaves_a_node_that_lags(face, cluster, writer, monkeypatch):
+def test_it_leaves_a_node_that_lags(either, cluster, writer, monkeypatch):
     """Such a node is alive and says so, but its watchers live in the past."""
     monkeypatch.setattr("kvstore.client.engine.stream_health.DEAD_SECONDS", 3600.0)  # or the client leaves
     monkeypatch.setattr(cache, "CHECK_SECONDS", 0.05)
-    client = face.client(endpoints=[cluster.endpoints[1], cluster.endpoints[0]])
-    face.do(client.put, "/app/a", "1")  # from now on it also reads from the leader
-    with started(face, "/app", client=client) as following:
+    client = either.client(endpoints=[cluster.endpoints[1], cluster.endpoints[0]])
+    either.do(client.put, "/app/a", "1")  # from now on it also reads from the leader
+    with started(either, "/app", client=client) as following:
         cluster.do(lambda: setattr(cluster.nodes["n2"], "lags", True))
         writer.put("/app/b", "2")
-        assert face.do(following.wait_for, "b", timeout_seconds=WAIT_SECONDS) == b"2"
+        assert either.do(following.wait_for, "b", timeout_seconds=WAIT_SECONDS) == b"2"
 
 
-def test_its_age_tells_of_an_outage(face, cluster, writer, monkeypatch):
+def test_its_age_tells_of_an_outage(either, cluster, writer, monkeypatch):
     monkeypatch.setattr(cache, "CHECK_SECONDS", 0.02)
     monkeypatch.setattr(cache, "ANSWER_SECONDS", 0.02)
     writer.put("/app/a", "1")
-    with started(face, "/app") as following:
+    with started(either, "/app") as following:
         for name in cluster.nodes:
             cluster.kill(name)
         fresh_at = []
@@ -173,54 +173,54 @@ def test_its_age_tells_of_an_outage(face, cluster, writer, monkeypatch):
 
         wait_for(is_older)
         assert fresh_at[-1] == fresh_at[len(fresh_at) // 2], "nothing made it younger"
-        assert read(face, following, "copy") == {b"a": b"1"}, "it can be read all the same"
+        assert read(either, following, "copy") == {b"a": b"1"}, "it can be read all the same"
         for name in cluster.nodes:
             cluster.revive(name)
         wait_for(lambda: following.age_seconds() < 0.2)
 
 
-def test_an_answer_after_its_deadline_makes_it_young(face, cluster, writer, monkeypatch):
+def test_an_answer_after_its_deadline_makes_it_young(either, cluster, writer, monkeypatch):
     monkeypatch.setattr(cache, "CHECK_SECONDS", 0.02)
     monkeypatch.setattr(cache, "ANSWER_SECONDS", 0.02)
     with Balancer(cluster.endpoints[:1]) as way:
-        client = face.client(endpoints=[way.endpoint])
-        with started(face, "/app", client=client) as following:
+        client = either.client(endpoints=[way.endpoint])
+        with started(either, "/app", client=client) as following:
             way.delay_seconds = 0.1
             slow_since = time.monotonic()
             wait_for(lambda: following._fresh_at > slow_since)
             assert client._engine.core.counters["late_replies"]
 
 
-def test_wait_for_a_name_or_a_condition(face, writer):
-    with started(face, "/app") as following:
-        name = face.begin(following.wait_for, "a")
-        two = face.begin(following.wait_for, lambda cache: len(cache) >= 2 and len(cache))
+def test_wait_for_a_name_or_a_condition(either, writer):
+    with started(either, "/app") as following:
+        name = either.begin(following.wait_for, "a")
+        two = either.begin(following.wait_for, lambda cache: len(cache) >= 2 and len(cache))
         writer.put("/app/a", "")
         assert name.result(WAIT_SECONDS) == b""
         assert not two.done()
         writer.put("/app/b", "")
         assert two.result(WAIT_SECONDS) == 2
-        assert face.do(following.wait_for, "c", timeout_seconds=0.01) is None
-        assert face.do(following.wait_for, lambda cache: "", timeout_seconds=0) == ""
+        assert either.do(following.wait_for, "c", timeout_seconds=0.01) is None
+        assert either.do(following.wait_for, lambda cache: "", timeout_seconds=0) == ""
 
 
-def test_closing_ends_all_waiting_and_it_can_be_started_again(face, cluster, writer):
-    client = face.client()
-    with started(face, "/app", client=client) as following:
-        waiting = face.begin(following.wait_for, "a")
+def test_closing_ends_all_waiting_and_it_can_be_started_again(either, cluster, writer):
+    client = either.client()
+    with started(either, "/app", client=client) as following:
+        waiting = either.begin(following.wait_for, "a")
         wait_for(lambda: bool(following._bell._events))
-        face.do(following.close)
+        either.do(following.close)
         with pytest.raises(errors.ClientClosed):
             waiting.result(WAIT_SECONDS)
         writer.put("/app/a", "1")
-        assert read(face, following, "copy") == {}
-        face.do(following.start)
-        assert read(face, following, "copy") == {b"a": b"1"}
+        assert read(either, following, "copy") == {}
+        either.do(following.start)
+        assert read(either, following, "copy") == {b"a": b"1"}
         writer.put("/app/b", "2")
-        assert face.do(following.wait_for, "b", timeout_seconds=WAIT_SECONDS) == b"2"
-        waiting = face.begin(following.wait_for, "c")
+        assert either.do(following.wait_for, "b", timeout_seconds=WAIT_SECONDS) == b"2"
+        waiting = either.begin(following.wait_for, "c")
         wait_for(lambda: bool(following._bell._events))
-        face.do(client.close)
+        either.do(client.close)
         with pytest.raises(errors.ClientClosed):
             waiting.result(WAIT_SECONDS)
     wait_for(lambda: all(thread.name != "assent-cache" for thread in threading.enumerate()))
@@ -264,12 +264,12 @@ def test_it_goes_on_in_the_next_event_loop(cluster, writer):
     asyncio.run(second())
 
 
-def test_many_keys_come_in_pages_of_one_revision(face, writer, monkeypatch):
+def test_many_keys_come_in_pages_of_one_revision(either, writer, monkeypatch):
     monkeypatch.setattr("kvstore.client.ops.paging.PAGE_KEYS", 3)
     for number in range(10):
         writer.put(f"/app/{number}", "")
-    with started(face, "/app") as following:
-        assert read(face, following, "__len__") == 10
+    with started(either, "/app") as following:
+        assert read(either, following, "__len__") == 10
 
 
 def test_a_part_of_the_store_has_caches_too(cluster, writer):
@@ -281,35 +281,35 @@ def test_a_part_of_the_store_has_caches_too(cluster, writer):
 
 
 def test_it_may_begin_empty_and_has_the_keys_as_soon_as_the_cluster_is_back(
-    face, cluster, writer, monkeypatch
+    either, cluster, writer, monkeypatch
 ):
     monkeypatch.setattr(cache, "AGAIN_SECONDS", 0.01)
     writer.put("/app/a", "1")
     for name in cluster.nodes:
         cluster.kill(name)
     told = []
-    following = Cache(face.client(timeout_seconds=0.1), "/app", on_change=told.append)
-    assert face.do(following.start, may_be_empty=True) is following
-    assert read(face, following, "copy") == {} and following.age_seconds() == float("inf")
+    following = Cache(either.client(timeout_seconds=0.1), "/app", on_change=told.append)
+    assert either.do(following.start, may_be_empty=True) is following
+    assert read(either, following, "copy") == {} and following.age_seconds() == float("inf")
     for name in cluster.nodes:
         cluster.revive(name)
-    assert face.do(following.wait_for, "a", timeout_seconds=WAIT_SECONDS) == b"1"
+    assert either.do(following.wait_for, "a", timeout_seconds=WAIT_SECONDS) == b"1"
     wait_for(lambda: told == [Changed(b"a", b"1", None)])
-    face.do(following.close)
+    either.do(following.close)
 
 
-def test_what_it_cannot_read_is_told_at_the_start(face):
+def test_what_it_cannot_read_is_told_at_the_start(either):
     with FakeCluster(1) as gone:
         endpoints = gone.endpoints
-    following = Cache(face.client(endpoints=endpoints, timeout_seconds=0.1), "/app")
+    following = Cache(either.client(endpoints=endpoints, timeout_seconds=0.1), "/app")
     with pytest.raises(errors.Unreachable):
-        face.do(following.start)
+        either.do(following.start)
 
 
-def test_a_cache_that_meets_another_cluster_shows_its_values_no_more(face, cluster, caplog):
-    client = face.client(timeout_seconds=1)
-    face.do(client.put, "/config/a", "lost", timeout_seconds=WAIT_SECONDS)
-    cache = face.do(Cache(client, "/config").start)
+def test_a_cache_that_meets_another_cluster_shows_its_values_no_more(either, cluster, caplog):
+    client = either.client(timeout_seconds=1)
+    either.do(client.put, "/config/a", "lost", timeout_seconds=WAIT_SECONDS)
+    cache = either.do(Cache(client, "/config").start)
     for name, node in cluster.nodes.items():
         cluster.kill(name)
         node.cluster_id = "restored"
@@ -317,7 +317,7 @@ def test_a_cache_that_meets_another_cluster_shows_its_values_no_more(face, clust
     for name in cluster.nodes:
         cluster.revive(name)
     with pytest.raises(ClusterMismatch):
-        face.do(cache.wait_for, "b", timeout_seconds=WAIT_SECONDS)
+        either.do(cache.wait_for, "b", timeout_seconds=WAIT_SECONDS)
     for look in (cache.copy, lambda: cache.get("a"), lambda: "a" in cache):
         with pytest.raises(ClusterMismatch):
             look()
@@ -325,12 +325,12 @@ def test_a_cache_that_meets_another_cluster_shows_its_values_no_more(face, clust
     cache.close()
 
 
-def test_catch_up_returns_false_if_the_cluster_does_not_answer_in_time(face, cluster):
-    with started(face, "/app") as following:
+def test_catch_up_returns_false_if_the_cluster_does_not_answer_in_time(either, cluster):
+    with started(either, "/app") as following:
         cluster.lead(None)
-        assert face.do(following.catch_up, timeout_seconds=0.1) is False
+        assert either.do(following.catch_up, timeout_seconds=0.1) is False
         cluster.lead("n1")
-        assert caught_up(face, following) == {}
+        assert caught_up(either, following) == {}
 
 
 @pytest.mark.parametrize("look", [Cache.age_seconds, Cache.revision.fget])

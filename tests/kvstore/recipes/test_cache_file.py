@@ -21,7 +21,7 @@ from tests.harness.file_calls import FileCalls
 from tests.harness.systems import IS_POSIX
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import FakeCluster
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 from tests.kvstore.recipes.started_cache import caught_up, started
 
 GOLDEN = Path(__file__).parents[2] / "golden"
@@ -57,25 +57,27 @@ def loaded(file, part=b""):
     return CacheFile(file, part, b"/app/").load()
 
 
-def test_it_starts_from_its_file_knows_the_age_and_then_follows(face, cluster, writer, tmp_path, monkeypatch):
+def test_it_starts_from_its_file_knows_the_age_and_then_follows(
+    either, cluster, writer, tmp_path, monkeypatch
+):
     file_calls = FileCalls(monkeypatch)
     file = tmp_path / "new" / "app.cache"
-    with started(face, "/app", file=file) as first:
+    with started(either, "/app", file=file) as first:
         assert loaded(file).items.keys() == {b"a"}
         writer.put("/app/b", "2")
-        caught_up(face, first)
+        caught_up(either, first)
     assert is_private(file) and list(file.parent.iterdir()) == [file]
     assert file_calls.survives(file) or not IS_POSIX  # Windows syncs a folder without `os`
     writer.delete("/app/a")
     cluster.lead(None)
     set_date(monkeypatch, time.time() + 3600)
     changes, before = [], file.read_bytes()
-    with started(face, "/app", file=file, client=face.client(timeout_seconds=0.2)):
+    with started(either, "/app", file=file, client=either.client(timeout_seconds=0.2)):
         pass
     assert file.read_bytes() == before  # an outage does not make the state younger
-    client = face.client(timeout_seconds=0.2)
-    with started(face, "/app", file=file, client=client, on_change=changes.append) as second:
-        assert face.do(second.copy) == {b"a": b"1", b"b": b"2"} and second.item("b") == first.item("b")
+    client = either.client(timeout_seconds=0.2)
+    with started(either, "/app", file=file, client=client, on_change=changes.append) as second:
+        assert either.do(second.copy) == {b"a": b"1", b"b": b"2"} and second.item("b") == first.item("b")
         assert 3600 <= second.age_seconds() < 4000
         cluster.lead("n1")
         wait_for(lambda: len(changes) == 3)
@@ -83,10 +85,10 @@ def test_it_starts_from_its_file_knows_the_age_and_then_follows(face, cluster, w
         assert second.age_seconds() < 3600 and loaded(file).items.keys() == {b"b"}
 
 
-def test_changes_and_the_time_reach_the_file_while_it_follows(face, writer, file, monkeypatch):
+def test_changes_and_the_time_reach_the_file_while_it_follows(either, writer, file, monkeypatch):
     monkeypatch.setattr(cache_file, "SAVE_SECONDS", 0.05)
     monkeypatch.setattr("kvstore.recipes.cache.CHECK_SECONDS", 0.05)
-    with started(face, "/app", file=file):
+    with started(either, "/app", file=file):
         writer.put("/app/b", "2")
         wait_for(lambda: b"b" in loaded(file).items)
         now = time.monotonic()
@@ -155,10 +157,10 @@ def test_each_cut_and_each_changed_byte_is_noticed(file):
 
 
 @pytest.mark.parametrize("how", ["empty", "older revision", "empty, and further", "older key"])
-def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer, file, caplog, how):
+def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(either, writer, file, caplog, how):
     for value in "234":
         revision = writer.put("/app/a", value).revision
-    with started(face, "/app", file=file):
+    with started(either, "/app", file=file):
         pass
     good = file.read_bytes()  # close() may write a later time into it
     with FakeCluster(1) as other, Client(other.endpoints) as client:
@@ -166,36 +168,36 @@ def test_it_keeps_its_file_and_warns_if_the_cluster_has_lost_writes(face, writer
             client.put("/app/a", "1")
         for _ in range(10 if how in ("empty, and further", "older key") else 0):
             client.put("/other", "")
-        cache = face.do(Cache(face.client(other.endpoints), "/app", file=file).start)
+        cache = either.do(Cache(either.client(other.endpoints), "/app", file=file).start)
         assert cache.get("a") == (b"1" if how.startswith("older") else None)
-        face.do(cache.close)
+        either.do(cache.close)
         assert "event=cache_file_kept" in caplog.text
         assert (
             loaded(file).items[b"a"].value == b"1" if how.startswith("older") else file.read_bytes() == good
         )
-        face.do(cache.start)
+        either.do(cache.start)
         client.put("/app/b", "new")
-        caught_up(face, cache)
-        face.do(cache.close)
+        caught_up(either, cache)
+        either.do(cache.close)
     assert b"b" in loaded(file).items
     former = Path(f"{file}.former-{revision}")
     assert former.read_bytes() == good and is_private(former)
 
 
-def test_keys_that_were_merely_deleted_leave_no_former_file(face, writer, file, caplog):
-    with started(face, "/app", file=file):
+def test_keys_that_were_merely_deleted_leave_no_former_file(either, writer, file, caplog):
+    with started(either, "/app", file=file):
         pass
     writer.delete("/app/a")
-    with started(face, "/app", file=file):
+    with started(either, "/app", file=file):
         assert loaded(file).items == {}
     assert [*file.parent.iterdir()] == [file] and not caplog.text
 
 
-def test_a_last_key_that_was_deleted_and_compacted_does_not_return_from_the_file(face, writer, file):
-    with started(face, "/app", file=file):
+def test_a_last_key_that_was_deleted_and_compacted_does_not_return_from_the_file(either, writer, file):
+    with started(either, "/app", file=file):
         pass
     writer.compact(writer.delete("/app/a").revision)
-    with started(face, "/app", file=file):
+    with started(either, "/app", file=file):
         pass
     [former] = file.parent.glob("*.former-*")
     assert loaded(file).items == {} and b"a" in loaded(former).items

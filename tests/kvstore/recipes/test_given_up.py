@@ -19,7 +19,7 @@ from kvstore.errors import AssentError, LeaseNotFound, OutcomeUnknown
 from kvstore.recipes import Jobs, Partitioner, Party, Queue, Registry, Schedule, Semaphore
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import Plan
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 TAKERS = {
     "lock": lambda client: client.lock("/it", ttl_seconds=600).acquire(),
@@ -39,20 +39,20 @@ def other(cluster):
         yield client
 
 
-def run_out(face, client):
+def run_out(either, client):
     """The client's clock says that its leases are over, as after an outage."""
     keeper = client._keeper()
 
     def wind():
         for held in [*keeper._renewal._held.values()]:
             held.expires_at = float("-inf")
-        if face.is_awaited:
+        if either.is_awaited:
             keeper._on_timer()
         else:
             with keeper._changed:
                 keeper._changed.notify_all()
 
-    face.do(wind)
+    either.do(wind)
 
 
 @contextmanager
@@ -63,36 +63,38 @@ def outage(cluster):
 
 
 @pytest.mark.parametrize("kind", TAKERS)
-def test_what_was_lost_is_revoked_after_its_end_and_the_outage_by_an_idle_client(face, cluster, other, kind):
-    client = face.client()
-    held = face.do(TAKERS[kind], client)
-    run_out(face, client)
+def test_what_was_lost_is_revoked_after_its_end_and_the_outage_by_an_idle_client(
+    either, cluster, other, kind
+):
+    client = either.client()
+    held = either.do(TAKERS[kind], client)
+    run_out(either, client)
     wait_for(held.lost.is_set)
-    face.do(client.put, "/later", "write")
+    either.do(client.put, "/later", "write")
     assert len(other.leases().ids) == 1, "the work may still go on"
     with outage(cluster), pytest.raises(NotHeld):
-        face.do(getattr(held, ENDS.get(kind, "release")))
+        either.do(getattr(held, ENDS.get(kind, "release")))
     wait_for(lambda: not other.leases().ids)
     assert Queue(other, "/it").counts().free == 1
 
 
-def test_a_release_that_found_no_cluster_is_made_later(face, cluster, other):
-    held = face.do(TAKERS["lock"], face.client(timeout_seconds=WAIT_SECONDS))
+def test_a_release_that_found_no_cluster_is_made_later(either, cluster, other):
+    held = either.do(TAKERS["lock"], either.client(timeout_seconds=WAIT_SECONDS))
     with outage(cluster):
         held._client._timeout_seconds = 0.05
-        face.do(held.release)
+        either.do(held.release)
     wait_for(lambda: not other.leases().ids)
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("kind", ["lock", "slot"])
-def test_the_claim_of_a_failed_acquire_goes_although_the_program_is_idle(face, cluster, other, kind):
-    client = face.client()
-    face.do(client.put, "/warm", "up")
+def test_the_claim_of_a_failed_acquire_goes_although_the_program_is_idle(either, cluster, other, kind):
+    client = either.client()
+    either.do(client.put, "/warm", "up")
     client._timeout_seconds = 0.3
     cluster.do(lambda: cluster.nodes["n1"].plan.extend([Plan.COMMIT_ONLY, *[Plan.LOSE] * 1000]))
     with pytest.raises(OutcomeUnknown):
-        face.do(TAKERS[kind], client)
+        either.do(TAKERS[kind], client)
     wait_for(lambda: len(other.leases().ids) == 1)
     cluster.lead("n2")
     wait_for(lambda: not other.leases().ids)
@@ -135,39 +137,39 @@ def test_the_next_event_loop_goes_on_with_what_was_given_up(cluster, other):
     asyncio.run(asyncio.wait_for(second(), WAIT_SECONDS))
 
 
-def test_a_job_whose_block_ends_after_its_loss_stays(face, other):
-    client = face.client()
+def test_a_job_whose_block_ends_after_its_loss_stays(either, other):
+    client = either.client()
 
     def work(job):
-        run_out(face, client)
+        run_out(either, client)
         wait_for(job.lost.is_set)
 
     with pytest.raises(NotHeld):
-        face.within(face.do(TAKERS["job"], client), work).result(WAIT_SECONDS)
+        either.within(either.do(TAKERS["job"], client), work).result(WAIT_SECONDS)
     with Queue(other, "/it").take(wait_seconds=WAIT_SECONDS) as again:
         assert again.attempt == 2
 
 
 @pytest.mark.parametrize("error", ["", "stopped"])
-def test_a_run_that_ends_after_its_loss_is_dead_and_repeated(face, other, error):
-    client = face.client()
+def test_a_run_that_ends_after_its_loss_is_dead_and_repeated(either, other, error):
+    client = either.client()
     schedule = Schedule(client, "job", "@yearly", died="retry", ttl_seconds=600)
-    assert face.do(schedule.claim) is None
+    assert either.do(schedule.claim) is None
     Jobs(other).run_now("job")
-    run = face.do(schedule.claim)
-    run_out(face, client)
+    run = either.do(schedule.claim)
+    run_out(either, client)
     wait_for(run.lost.is_set)
     with pytest.raises(NotHeld):
-        face.do(run.finish, error)
+        either.do(run.finish, error)
     wait_for(lambda: not other.leases().ids)
-    assert face.do(schedule.claim).attempt == 2
+    assert either.do(schedule.claim).attempt == 2
     assert Jobs(other).get("job").last.outcome == "died"
 
 
 @pytest.mark.parametrize("failures", [0, 1])
-def test_nobody_sees_a_registration_go_whose_lease_was_given_up(face, other, failures, monkeypatch):
-    client = face.client()
-    instance = face.do(Registry(client, "/s", ttl_seconds=600).register, "web", "h:80")
+def test_nobody_sees_a_registration_go_whose_lease_was_given_up(either, other, failures, monkeypatch):
+    client = either.client()
+    instance = either.do(Registry(client, "/s", ttl_seconds=600).register, "web", "h:80")
     before, take, failed = other.get("/s/web/h:80"), instance._take, threading.Semaphore(failures)
 
     def failing(*arguments):
@@ -176,19 +178,19 @@ def test_nobody_sees_a_registration_go_whose_lease_was_given_up(face, other, fai
         return take(*arguments)
 
     monkeypatch.setattr(instance, "_take", failing)
-    run_out(face, client)
+    run_out(either, client)
     wait_for(lambda: instance.token > before.mod_revision and len(other.leases().ids) == 1)
     after = other.get("/s/web/h:80")
     assert after.create_revision == before.create_revision and after.lease != before.lease
-    face.do(instance.deregister)
+    either.do(instance.deregister)
 
 
-def test_a_registration_that_ends_in_an_outage_is_removed_after_it(face, cluster, other):
-    client = face.client()
-    instance = face.do(Registry(client, "/s", ttl_seconds=600).register, "web", "h:80")
+def test_a_registration_that_ends_in_an_outage_is_removed_after_it(either, cluster, other):
+    client = either.client()
+    instance = either.do(Registry(client, "/s", ttl_seconds=600).register, "web", "h:80")
     with outage(cluster):
         client._timeout_seconds = 0.05
-        face.do(instance.deregister)
+        either.do(instance.deregister)
     wait_for(lambda: other.get("/s/web/h:80") is None)
 
 
@@ -210,12 +212,12 @@ def test_only_an_error_that_passes_is_followed_by_another_attempt(error: AssentE
 
 
 @pytest.mark.full
-def test_a_share_that_waits_for_a_change_ends_with_its_lease(face, cluster):
-    client = face.client()
-    share = face.do(Partitioner(client, "/it", 2, ttl_seconds=2).join)
-    face.do(share.partitions)
+def test_a_share_that_waits_for_a_change_ends_with_its_lease(either, cluster):
+    client = either.client()
+    share = either.do(Partitioner(client, "/it", 2, ttl_seconds=2).join)
+    either.do(share.partitions)
     cut = threading.Timer(0.2, cluster.lead, [None])
     cut.start()
     with pytest.raises(NotHeld):
-        face.do(lambda: share.partitions(wait_seconds=600))
+        either.do(lambda: share.partitions(wait_seconds=600))
     cut.join()

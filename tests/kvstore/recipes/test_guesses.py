@@ -70,23 +70,23 @@ def test_an_exception_in_async_with_take_fails_the_job(cluster):
 @pytest.mark.parametrize(
     "minute, instant", [("1m", "10ms"), (timedelta(minutes=1), timedelta(milliseconds=10))]
 )
-def test_seconds_may_have_a_unit(face, minute, instant):
-    client = face.client(timeout_seconds=minute)
-    face.do(client.put, "/a", "1", ttl_seconds=minute, timeout_seconds=minute)
-    assert face.do(client.grant_lease, minute).ttl_seconds == 60
-    assert face.do(client.prefix, "/a", timeout_seconds=minute).count == 1
-    assert face.do(client.watch, "/a", timeout_seconds=minute).cancel() is None
-    assert 50 < face.do(client.lock("/lock", ttl_seconds=minute).acquire).remaining() <= 60
+def test_seconds_may_have_a_unit(either, minute, instant):
+    client = either.client(timeout_seconds=minute)
+    either.do(client.put, "/a", "1", ttl_seconds=minute, timeout_seconds=minute)
+    assert either.do(client.grant_lease, minute).ttl_seconds == 60
+    assert either.do(client.prefix, "/a", timeout_seconds=minute).count == 1
+    assert either.do(client.watch, "/a", timeout_seconds=minute).cancel() is None
+    assert 50 < either.do(client.lock("/lock", ttl_seconds=minute).acquire).remaining() <= 60
     with pytest.raises(HeldByAnother):
-        face.do(Semaphore(client, "/lock", 1, ttl_seconds=minute, wait_seconds=instant).acquire)
-    assert not face.do(Barrier(client, "/lock").wait, wait_seconds=instant)
+        either.do(Semaphore(client, "/lock", 1, ttl_seconds=minute, wait_seconds=instant).acquire)
+    assert not either.do(Barrier(client, "/lock").wait, wait_seconds=instant)
     jobs = Queue(client, "/jobs", retry_seconds=minute, max_retry_seconds=minute, max_seconds=minute)
-    face.do(jobs.put, "mail", delay_seconds=minute)
+    either.do(jobs.put, "mail", delay_seconds=minute)
     with pytest.raises(QueueEmpty):
-        face.do(jobs.take, wait_seconds=instant)
+        either.do(jobs.take, wait_seconds=instant)
     rate = RateLimit(client, "/rate", 1, minute)
-    assert face.do(rate.acquire) and not face.do(rate.acquire, wait_seconds=instant)
-    assert face.do(face.do(Cache(client, "/a").start).catch_up, timeout_seconds=minute)
+    assert either.do(rate.acquire) and not either.do(rate.acquire, wait_seconds=instant)
+    assert either.do(either.do(Cache(client, "/a").start).catch_up, timeout_seconds=minute)
     schedule = Schedule(
         client, "/job", minute, zone=ZoneInfo("UTC"), grace_seconds=minute, ttl_seconds=minute
     )

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client, NotHeld
 from kvstore.recipes import Queue, ReadLock, Semaphore, WriteLock
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 
 @pytest.fixture

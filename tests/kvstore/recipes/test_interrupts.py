@@ -14,7 +14,7 @@ import kvstore
 from kvstore.client import AsyncClient, Client
 from kvstore.recipes import Jobs, Partitioner, Queue, Registry, Schedule, Semaphore
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 PACKAGE = Path(kvstore.__file__).parent
 SOURCES = tuple(

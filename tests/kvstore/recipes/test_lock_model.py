@@ -13,7 +13,7 @@ import pytest
 from kvstore.client import AsyncClient, Client, HeldByAnother, NotHeld
 from kvstore.recipes import Semaphore
 from tests.harness.draws import draws
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 SEEDS = range(int(os.environ.get("ASSENT_BLOCK_SEEDS", 4)))
 WAYS = ["helper", "generator", "stack", "own block"]
@@ -116,11 +116,11 @@ def outcome_of(callers, *job):
 @pytest.mark.parametrize("seed", draws(SEEDS))
 @pytest.mark.parametrize("size", [1, 2], ids=["lock", "semaphore"])
 @pytest.mark.parametrize("reentrant", [False, True])
-@pytest.mark.parametrize("face", [Threads, Tasks])
-def test_any_program_agrees_with_the_model(cluster, face, reentrant, size, seed):
-    rng, holds, unended, made = Random(f"{face.__name__} {reentrant} {size} {seed}"), [], [], []
+@pytest.mark.parametrize("make", [Threads, Tasks])
+def test_any_program_agrees_with_the_model(cluster, make, reentrant, size, seed):
+    rng, holds, unended, made = Random(f"{make.__name__} {reentrant} {size} {seed}"), [], [], []
     with ExitStack() as stack, Client(cluster.endpoints) as other:
-        callers = face(stack, cluster.endpoints)
+        callers = make(stack, cluster.endpoints)
         client, options = callers.client, {"wait_seconds": 0, "ttl_seconds": 600, "reentrant": reentrant}
         shared = client.lock("/it", **options) if size == 1 else Semaphore(client, "/it", size, **options)
         steps = rng.choices(["begin", "loop", "end", "release", "lose"], [6, 1, 4, 2, 1], k=30)

@@ -14,23 +14,23 @@ def keys(client):
 
 
 @pytest.fixture
-def client(face):
-    return face.client()
+def client(either):
+    return either.client()
 
 
-def test_readers_hold_it_together_and_a_writer_alone(face, client):
+def test_readers_hold_it_together_and_a_writer_alone(either, client):
     reading = ReadLock(client, "/lock/", wait_seconds=0)
     writing = WriteLock(client, "/lock", wait_seconds=0, reentrant=False)
-    first, second = face.do(reading.acquire), face.do(reading.acquire)
+    first, second = either.do(reading.acquire), either.do(reading.acquire)
     assert first.key.startswith(b"/lock/read/") and first.token < second.token
     with pytest.raises(HeldByAnother, match=r"^/lock is held by another"):
-        face.do(writing.acquire)
-    face.do(first.release)
-    face.do(second.release)
-    with face.holding(writing) as held:
+        either.do(writing.acquire)
+    either.do(first.release)
+    either.do(second.release)
+    with either.holding(writing) as held:
         assert held.key.startswith(b"/lock/write/") and held.token > second.token
         for other in (reading, writing):
             with pytest.raises(HeldByAnother):
-                face.do(other.acquire)
-    with face.holding(reading):
+                either.do(other.acquire)
+    with either.holding(reading):
         pass

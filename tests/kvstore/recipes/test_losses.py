@@ -10,7 +10,7 @@ import pytest
 from kvstore.client import AsyncClient, Client, NotHeld, Operation, State
 from kvstore.recipes import Cache, Partitioner, Party, Queue, Registry, Semaphore
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from kvstore.recipes import (
 from tests.harness.draws import draws
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
-from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 from tests.kvstore.recipes.stepping import go_on
 
 
@@ -32,13 +32,13 @@ def small_pages(monkeypatch):
     monkeypatch.setattr(contenders, "PAGE_KEYS", 3)
 
 
-def litter(face, client, name):
+def litter(either, client, name):
     """Puts settings, a key with a lease and the contender for a longer name."""
-    lease = face.do(client.grant_lease, 600).id
+    lease = either.do(client.grant_lease, 600).id
     for key in ("1", "cafe", "config", "db/a", "db/b", "db/c", "db/d", "read/me", "write/me"):
-        face.do(client.put, f"{name}/{key}", "x")
-    face.do(client.put, f"{name}/worker", "x", lease=lease)
-    face.do(client.put, f"{name}/inner/{lease:x}", "x", lease=lease)
+        either.do(client.put, f"{name}/{key}", "x")
+    either.do(client.put, f"{name}/worker", "x", lease=lease)
+    either.do(client.put, f"{name}/inner/{lease:x}", "x", lease=lease)
 
 
 @pytest.mark.parametrize(
@@ -81,81 +81,81 @@ def test_turns_are_those_of_the_contenders_whatever_lies_between_them(seed):
         assert [one.holds for one in alive] == [not at or all(readers[: at + 1]) for at in range(len(alive))]
 
 
-def test_locks_and_elections_with_nested_names_are_independent(face):
-    client = face.client()
-    litter(face, client, "/chief")
+def test_locks_and_elections_with_nested_names_are_independent(either):
+    client = either.client()
+    litter(either, client, "/chief")
     election = client.election("/chief")
-    assert face.do(election.leader) is None
-    leadership = face.do(election.campaign, "host-1", wait_seconds=0)
-    assert face.do(election.leader).value == b"host-1"
-    face.do(client.put, "/chief/later", "x")
+    assert either.do(election.leader) is None
+    leadership = either.do(election.campaign, "host-1", wait_seconds=0)
+    assert either.do(election.leader).value == b"host-1"
+    either.do(client.put, "/chief/later", "x")
     with pytest.raises(HeldByAnother):
-        face.do(client.lock("/chief", wait_seconds=0).acquire)
-    face.do(leadership.resign)
+        either.do(client.lock("/chief", wait_seconds=0).acquire)
+    either.do(leadership.resign)
 
 
-def test_a_reader_and_a_plain_lock_exclude_each_other(face):
-    client = face.client()
+def test_a_reader_and_a_plain_lock_exclude_each_other(either):
+    client = either.client()
     plain, reading = client.lock("/lock", wait_seconds=0), ReadLock(client, "/lock", wait_seconds=0)
     for holder, other in ((plain, reading), (reading, plain)):
-        with face.holding(holder), pytest.raises(HeldByAnother, match=r"^/lock is held"):
-            face.do(other.acquire)
+        with either.holding(holder), pytest.raises(HeldByAnother, match=r"^/lock is held"):
+            either.do(other.acquire)
 
 
-def test_a_holder_whose_key_is_put_without_its_lease_has_lost_the_lock(face):
-    client = face.client()
-    held = face.do(client.election("/chief").campaign, "one")
-    face.do(held.proclaim, "two")
-    face.do(client.put, held.key, "three")
+def test_a_holder_whose_key_is_put_without_its_lease_has_lost_the_lock(either):
+    client = either.client()
+    held = either.do(client.election("/chief").campaign, "one")
+    either.do(held.proclaim, "two")
+    either.do(client.put, held.key, "three")
     wait_for(held.lost.is_set)
 
 
-def test_a_semaphore_counts_its_holders_beside_large_values(face):
-    client = face.client()
-    litter(face, client, "/slots")
+def test_a_semaphore_counts_its_holders_beside_large_values(either):
+    client = either.client()
+    litter(either, client, "/slots")
     slots = Semaphore(client, "/slots", 5, wait_seconds=0)
-    held = [face.do(slots.acquire) for _ in range(4)]
+    held = [either.do(slots.acquire) for _ in range(4)]
     for number in range(5):
-        face.do(client.put, f"/slots/large-{number}", bytes(1_000_000))
-    held.append(face.do(slots.acquire))
+        either.do(client.put, f"/slots/large-{number}", bytes(1_000_000))
+    held.append(either.do(slots.acquire))
     with pytest.raises(HeldByAnother):
-        face.do(slots.acquire)
+        either.do(slots.acquire)
 
 
-def test_a_party_and_a_barrier_know_only_their_members(face, monkeypatch):
+def test_a_party_and_a_barrier_know_only_their_members(either, monkeypatch):
     monkeypatch.setattr("kvstore.recipes.barrier.MAX_HOLDERS", 2)
-    client = face.client()
+    client = either.client()
     barrier = Barrier(client, "/party", value="host-1")
-    with face.holding(barrier):
-        litter(face, client, "/party")
-        assert [one.value for one in face.do(Party(client, "/party").members)] == [b"host-1"]
-        assert not face.do(barrier.wait, wait_seconds=0)
-    assert face.do(barrier.members) == [] and face.do(barrier.wait, wait_seconds=0)
+    with either.holding(barrier):
+        litter(either, client, "/party")
+        assert [one.value for one in either.do(Party(client, "/party").members)] == [b"host-1"]
+        assert not either.do(barrier.wait, wait_seconds=0)
+    assert either.do(barrier.members) == [] and either.do(barrier.wait, wait_seconds=0)
 
 
-def test_a_round_begins_with_its_members_and_ends_without_them(face):
-    client = face.client()
-    litter(face, client, "/rounds/members")
+def test_a_round_begins_with_its_members_and_ends_without_them(either):
+    client = either.client()
+    litter(either, client, "/rounds/members")
     barrier = DoubleBarrier(client, "/rounds", 2)
 
     def count(_):
-        return len(face.do(Party(client, "/rounds/members").members))
+        return len(either.do(Party(client, "/rounds/members").members))
 
     for _ in range(2):
-        members = [face.within(barrier, count) for _ in range(2)]
+        members = [either.within(barrier, count) for _ in range(2)]
         assert max(member.result(WAIT_SECONDS) for member in members) == 2
-        assert face.do(client.get, "/rounds/round") is None
+        assert either.do(client.get, "/rounds/round") is None
 
 
-def test_partitions_and_jobs_go_to_the_only_member(face):
-    client = face.client()
-    litter(face, client, "/films/members")
-    litter(face, client, "/films/takers")
-    face.do(client.put, "/films/partitions/notes/1", "x")
-    share = face.do(Partitioner(client, "/films", 4).join)
-    assert sorted(face.do(share.partitions)) == [0, 1, 2, 3]
+def test_partitions_and_jobs_go_to_the_only_member(either):
+    client = either.client()
+    litter(either, client, "/films/members")
+    litter(either, client, "/films/takers")
+    either.do(client.put, "/films/partitions/notes/1", "x")
+    share = either.do(Partitioner(client, "/films", 4).join)
+    assert sorted(either.do(share.partitions)) == [0, 1, 2, 3]
     queue = Queue(client, "/films")
-    taking = face.begin(queue.take)
-    wait_for(lambda: bool(face.do(Party(client, "/films/takers").members)))
-    face.do(queue.put, "job")
+    taking = either.begin(queue.take)
+    wait_for(lambda: bool(either.do(Party(client, "/films/takers").members)))
+    either.do(queue.put, "job")
     assert taking.result(WAIT_SECONDS).value == b"job"

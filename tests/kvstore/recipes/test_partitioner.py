@@ -16,7 +16,7 @@ from kvstore.protocol import leases
 from kvstore.recipes import Partitioner, Share
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Store
-from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 
 COUNT = 16
 
@@ -143,50 +143,50 @@ def test_a_member_that_looked_long_ago_takes_nothing_that_another_one_has_got():
     assert len(guards) == COUNT // 2 and store.commit(Tree(guards)).succeeded
 
 
-def test_two_members_share_and_what_one_gives_up_the_other_gets(face):
-    first = face.do(Partitioner(face.client(), "/shards", 3).join)
-    assert sorted(face.do(first.partitions)) == [0, 1, 2]
-    second = face.do(Partitioner(face.client(), "/shards", 3).join)
-    assert face.do(second.partitions) == {}
-    waiting = face.begin(second.partitions, wait_seconds=WAIT_SECONDS)
-    kept = face.do(first.partitions, wait_seconds=WAIT_SECONDS)
+def test_two_members_share_and_what_one_gives_up_the_other_gets(either):
+    first = either.do(Partitioner(either.client(), "/shards", 3).join)
+    assert sorted(either.do(first.partitions)) == [0, 1, 2]
+    second = either.do(Partitioner(either.client(), "/shards", 3).join)
+    assert either.do(second.partitions) == {}
+    waiting = either.begin(second.partitions, wait_seconds=WAIT_SECONDS)
+    kept = either.do(first.partitions, wait_seconds=WAIT_SECONDS)
     [got] = waiting.result(WAIT_SECONDS)
     assert sorted([*kept, got]) == [0, 1, 2]
-    client = face.client()
-    assert face.do(client.txn().when(second.is_owner(got)).then(Operation.put("/x", "new")).commit)
+    client = either.client()
+    assert either.do(client.txn().when(second.is_owner(got)).then(Operation.put("/x", "new")).commit)
     with pytest.raises(NotHeld):
         first.is_owner(got)
-    waiting = face.begin(second.partitions, wait_seconds=WAIT_SECONDS)
-    face.do(first.leave)
+    waiting = either.begin(second.partitions, wait_seconds=WAIT_SECONDS)
+    either.do(first.leave)
     assert set(waiting.result(WAIT_SECONDS)) > {got}
 
 
-def test_each_partition_has_one_owner_whichever_answer_is_lost(face, unanswered):
-    clients = [face.client() for _ in range(2)]
+def test_each_partition_has_one_owner_whichever_answer_is_lost(either, unanswered):
+    clients = [either.client() for _ in range(2)]
     for client in clients:
-        face.do(client.put, "/a", "1")  # opens its session
+        either.do(client.put, "/a", "1")  # opens its session
     for write in range(7):  # a lease, a member, what it takes, the same again, and what the first gives up
         with unanswered(write):
-            first = face.do(Partitioner(clients[0], "/shards", 4).join)
-            assert sorted(face.do(first.partitions)) == [0, 1, 2, 3]
-            second = face.do(Partitioner(clients[1], "/shards", 4).join)
-            kept, got = face.do(first.partitions), face.do(second.partitions)
+            first = either.do(Partitioner(clients[0], "/shards", 4).join)
+            assert sorted(either.do(first.partitions)) == [0, 1, 2, 3]
+            second = either.do(Partitioner(clients[1], "/shards", 4).join)
+            kept, got = either.do(first.partitions), either.do(second.partitions)
             assert len(kept) == len(got) == 2 and sorted([*kept, *got]) == [0, 1, 2, 3]
-            face.do(first.leave)
-            face.do(second.leave)
-        assert face.do(clients[0].prefix, "/shards").count == 0
+            either.do(first.leave)
+            either.do(second.leave)
+        assert either.do(clients[0].prefix, "/shards").count == 0
 
 
-def test_a_member_that_is_none_any_more_has_no_partitions(face):
-    share = face.do(Partitioner(face.client(), "/shards", 3).join)
-    assert face.do(share.partitions)
+def test_a_member_that_is_none_any_more_has_no_partitions(either):
+    share = either.do(Partitioner(either.client(), "/shards", 3).join)
+    assert either.do(share.partitions)
     late = share.is_owner(0)
-    client = face.client()
-    face.do(client.revoke_lease, share._held._lease.id)
+    client = either.client()
+    either.do(client.revoke_lease, share._held._lease.id)
     wait_for(share.lost.is_set)
     with pytest.raises(NotHeld):
-        face.do(share.partitions)
-    assert not face.do(client.txn().when(late).then(Operation.put("/x", "late")).commit)
+        either.do(share.partitions)
+    assert not either.do(client.txn().when(late).then(Operation.put("/x", "late")).commit)
 
 
 def test_with_asyncio_the_body_of_such_a_member_is_cancelled(cluster):
@@ -201,10 +201,10 @@ def test_with_asyncio_the_body_of_such_a_member_is_cancelled(cluster):
         asyncio.run(main())
 
 
-def test_wrong_counts(face):
+def test_wrong_counts(either):
     for count in (0, 1001, 1.5, True):
         with pytest.raises(ValueError, match="count"):
-            Partitioner(face.client(), "/shards", count)
+            Partitioner(either.client(), "/shards", count)
 
 
 @pytest.mark.parametrize("is_taken", [True, False], ids=["taken meanwhile", "still free"])

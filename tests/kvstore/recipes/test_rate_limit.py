@@ -10,15 +10,15 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.recipes import RateExceeded, RateLimit
-from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 
 
-def test_a_turn_that_would_come_too_late_is_not_taken(face):
-    limit = RateLimit(face.client(), "/rate", 2, 3600)
-    assert face.do(limit.acquire) and face.do(limit.acquire, wait_seconds=0)
-    before = face.do(face.client().get, "/rate")
-    assert not face.do(limit.acquire, wait_seconds=3000)
-    assert face.do(face.client().get, "/rate") == before
+def test_a_turn_that_would_come_too_late_is_not_taken(either):
+    limit = RateLimit(either.client(), "/rate", 2, 3600)
+    assert either.do(limit.acquire) and either.do(limit.acquire, wait_seconds=0)
+    before = either.do(either.client().get, "/rate")
+    assert not either.do(limit.acquire, wait_seconds=3000)
+    assert either.do(either.client().get, "/rate") == before
 
 
 def test_each_call_of_a_function_waits_for_its_turn(cluster):
@@ -48,8 +48,8 @@ def test_each_call_of_a_function_waits_for_its_turn(cluster):
     assert asyncio.run(main()) == 4
 
 
-def test_wrong_limits(face):
-    client = face.client()
+def test_wrong_limits(either):
+    client = either.client()
     for limit in (0, 10**9 + 1, 1.5, True):
         with pytest.raises(ValueError, match="limit"):
             RateLimit(client, "/rate", limit)
@@ -77,23 +77,23 @@ def test_a_cancelled_task_gives_its_turn_back(cluster, monkeypatch):
     asyncio.run(main())
 
 
-def test_a_block_that_may_not_wait_is_refused_and_a_lower_limit_hides_no_turns(face):
-    client = face.client()
+def test_a_block_that_may_not_wait_is_refused_and_a_lower_limit_hides_no_turns(either):
+    client = either.client()
     five, one = (RateLimit(client, "/rate", limit, 3600, wait_seconds=0) for limit in (5, 1))
-    assert all(face.do(five.acquire) for _ in range(5))
+    assert all(either.do(five.acquire) for _ in range(5))
     with pytest.raises(RateExceeded, match="/rate has no free turn") as refused:
-        face.within(one, lambda _: None).result(20)
+        either.within(one, lambda _: None).result(20)
     assert 0 < refused.value.retry_after_seconds <= 3600
     assert copy.copy(refused.value).retry_after_seconds == refused.value.retry_after_seconds
-    assert not face.do(five.acquire)
+    assert not either.do(five.acquire)
 
 
-def test_a_key_of_an_earlier_version_counts_and_stays_a_sorted_list_of_numbers(face):
-    client, now_ms = face.client(), round(time.time() * 1000)
-    face.do(client.put, "/rate", f"{now_ms - 2} {now_ms - 1}")
+def test_a_key_of_an_earlier_version_counts_and_stays_a_sorted_list_of_numbers(either):
+    client, now_ms = either.client(), round(time.time() * 1000)
+    either.do(client.put, "/rate", f"{now_ms - 2} {now_ms - 1}")
     rate = RateLimit(client, "/rate", 3, 3600, wait_seconds=0)
-    assert [face.do(rate.acquire), face.do(rate.acquire)] == [True, False]
-    *earlier, own = map(int, face.do(client.get, "/rate").value.split())
+    assert [either.do(rate.acquire), either.do(rate.acquire)] == [True, False]
+    *earlier, own = map(int, either.do(client.get, "/rate").value.split())
     assert earlier == [-3, now_ms - 2, now_ms - 1] and own >= now_ms
 
 
@@ -118,15 +118,15 @@ def test_a_flood_is_refused_without_a_second_look_for_each_caller(cluster, used)
     asyncio.run(main())
 
 
-def test_a_key_with_another_value_is_named(face):
-    client = face.client()
-    face.do(client.put, "/rate", "abc")
+def test_a_key_with_another_value_is_named(either):
+    client = either.client()
+    either.do(client.put, "/rate", "abc")
     with pytest.raises(ValueError, match="/rate is not of this recipe"):
-        face.do(RateLimit(client, "/rate", 1).acquire)
+        either.do(RateLimit(client, "/rate", 1).acquire)
 
 
-def test_a_key_without_a_lease_gets_none_since_its_writer_may_have_a_longer_period(face):
-    client = face.client()
-    face.do(client.put, "/rate", f"-2 {round(time.time() * 1000)}")
-    assert face.do(RateLimit(client, "/rate", 100).acquire)
-    assert not face.do(client.get, "/rate").lease
+def test_a_key_without_a_lease_gets_none_since_its_writer_may_have_a_longer_period(either):
+    client = either.client()
+    either.do(client.put, "/rate", f"-2 {round(time.time() * 1000)}")
+    assert either.do(RateLimit(client, "/rate", 100).acquire)
+    assert not either.do(client.get, "/rate").lease

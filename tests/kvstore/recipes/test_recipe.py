@@ -38,11 +38,11 @@ class Refused(CustomStep):
         raise KeyNotFound(b"/x")
 
 
-def test_a_method_returns_what_its_steps_return_and_they_can_clean_up(face):
-    recipe = Told(face.client(), "/x")
-    assert face.do(recipe.ask, Sleep()) > 0.0
+def test_a_method_returns_what_its_steps_return_and_they_can_clean_up(either):
+    recipe = Told(either.client(), "/x")
+    assert either.do(recipe.ask, Sleep()) > 0.0
     with pytest.raises(KeyNotFound):
-        face.do(recipe.ask, Refused())
+        either.do(recipe.ask, Refused())
     assert recipe.told == (KeyNotFound, True)
 
 
@@ -60,13 +60,13 @@ def test_a_cancelled_coroutine_cleans_up(cluster):
     assert asyncio.run(main()) == (asyncio.CancelledError, True)
 
 
-def test_help_and_editors_see_a_method(face):
+def test_help_and_editors_see_a_method(either):
     assert inspect.getdoc(Told.ask) == "Asks it."
-    assert list(inspect.signature(Counter(face.client(), "/n").add).parameters) == ["number"]
+    assert list(inspect.signature(Counter(either.client(), "/n").add).parameters) == ["number"]
 
 
-def test_names(face):
-    client = face.client()
+def test_names(either):
+    client = either.client()
     for name in ("", b"", "/", "//"):
         with pytest.raises(EmptyKey, match="Counter needs a name"):
             Counter(client, name)
@@ -76,22 +76,22 @@ def test_names(face):
         Counter("/n", client)
 
 
-def test_the_wrong_kind_of_block_is_told_the_right_one(face):
+def test_the_wrong_kind_of_block_is_told_the_right_one(either):
     """Otherwise the block would begin without what it asks for."""
 
-    def recipes_of(face, client):
-        face.do(Queue(client, "/queue").put, "a")
+    def recipes_of(either, client):
+        either.do(Queue(client, "/queue").put, "a")
         yield from (ReadLock(client, "/lock"), RateLimit(client, "/rate", 1), Cache(client, "/app"))
-        yield face.do(Queue(client, "/queue").take)
-        yield face.do(Partitioner(client, "/shards", 1).join)
-        yield face.do(Registry(client, "/services").register, "web", "h1:80")
+        yield either.do(Queue(client, "/queue").take)
+        yield either.do(Partitioner(client, "/shards", 1).join)
+        yield either.do(Registry(client, "/services").register, "web", "h1:80")
 
     async def awaited():
         async with recipe:
             pytest.fail("it began")
 
-    for recipe in recipes_of(face, face.client()):
-        if face.is_awaited:
+    for recipe in recipes_of(either, either.client()):
+        if either.is_awaited:
             with pytest.raises(TypeError, match=f"this {type(recipe).__name__} .*use `async with`"), recipe:
                 pytest.fail("it began")
         else:
@@ -99,7 +99,7 @@ def test_the_wrong_kind_of_block_is_told_the_right_one(face):
                 asyncio.run(awaited())
 
 
-def test_a_function_that_would_end_before_its_body_begins_is_refused(face):
+def test_a_function_that_would_end_before_its_body_begins_is_refused(either):
     def generator():
         yield
 
@@ -109,25 +109,25 @@ def test_a_function_that_would_end_before_its_body_begins_is_refused(face):
     async def coroutine():
         pass
 
-    client = face.client()
+    client = either.client()
     for decorator in (ReadLock(client, "/lock"), RateLimit(client, "/rate", 1), client.lock("/lock")):
         with pytest.raises(TypeError, match="coroutine functions"):
-            decorator(print if face.is_awaited else coroutine)
+            decorator(print if either.is_awaited else coroutine)
         for function in (generator, asynchronous_generator):
             with pytest.raises(TypeError, match="a generator runs after the call"):
                 decorator(function)
 
 
-def test_a_coroutine_function_that_nobody_would_await_is_refused(face):
+def test_a_coroutine_function_that_nobody_would_await_is_refused(either):
     """An instance would count as healthy because a coroutine is there."""
 
     async def function(*_):
         return False
 
-    client = face.client()
+    client = either.client()
     registry = Registry(client, "/services")
-    if face.is_awaited:
-        assert not face.do(registry.register, "web", "h1:80", is_healthy=function).is_registered
+    if either.is_awaited:
+        assert not either.do(registry.register, "web", "h1:80", is_healthy=function).is_registered
         Cache(client, "/app", on_change=function)
     else:
         with pytest.raises(TypeError, match="is_healthy: expected a function that nobody has to await"):
@@ -151,11 +151,11 @@ def test_a_copy_in_another_process_works_unless_it_belongs_to_this_one(cluster):
                 deepcopy(own)
 
 
-def test_a_recipe_works_in_a_part_of_the_store(face):
-    client = face.client()
+def test_a_recipe_works_in_a_part_of_the_store(either):
+    client = either.client()
     part = client.under("/app")
-    assert [face.do(Counter(part, "/n").add), face.do(Counter(client, "/app/n").add)] == [1, 2]
-    with face.holding(ReadLock(part, "/lock")) as held:
-        [item] = face.do(client.prefix, "/app/lock/").items
+    assert [either.do(Counter(part, "/n").add), either.do(Counter(client, "/app/n").add)] == [1, 2]
+    with either.holding(ReadLock(part, "/lock")) as held:
+        [item] = either.do(client.prefix, "/app/lock/").items
         assert item.create_revision == held.token
-    assert face.do(client.prefix, "/app/lock/").count == 0
+    assert either.do(client.prefix, "/app/lock/").count == 0

@@ -30,7 +30,7 @@ from kvstore.recipes import (
 )
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import Plan
-from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 
 CLIENTS = 4
 TIMES = 4
@@ -68,7 +68,7 @@ RECIPES = {
         partial(Queue, name="/x"),
         method="take",
         left=1,
-        prepare=lambda face, client: face.do(Queue(client, "/x").put, "job"),
+        prepare=lambda either, client: either.do(Queue(client, "/x").put, "job"),
         give_back="give_back",
         finish="done",
     ),
@@ -83,8 +83,8 @@ HOLDERS = [name for name, recipe in RECIPES.items() if recipe.counted is None]
 class Uses:
     """Counts what uses a recipe at once."""
 
-    def __init__(self, face, recipe):
-        self.face = face
+    def __init__(self, either, recipe):
+        self.either = either
         self.recipe = recipe
         self.most = 0
         self._now = 0
@@ -92,12 +92,12 @@ class Uses:
 
     def use(self, client):
         """Uses it once, and returns the token of this use."""
-        got = self.face.do(take(self.recipe, client))
+        got = self.either.do(take(self.recipe, client))
         if self.recipe.counted is not None:
             return None
         with self._inside():
             token = got.token
-        self.face.do(getattr(got, self.recipe.give_back))
+        self.either.do(getattr(got, self.recipe.give_back))
         return token
 
     @contextmanager
@@ -111,7 +111,7 @@ class Uses:
 
     def check(self, client, tokens):
         """After the last use."""
-        left = keys(self.face, client)
+        left = keys(self.either, client)
         assert len(left) == self.recipe.left
         if self.recipe.counted is None:
             assert len(set(tokens)) == len(tokens)
@@ -127,30 +127,30 @@ def take(recipe, client):
 
 
 @pytest.fixture
-def client(face, name):
-    client = face.client()
+def client(either, name):
+    client = either.client()
     if RECIPES[name].prepare is not None:
-        RECIPES[name].prepare(face, client)
+        RECIPES[name].prepare(either, client)
     return client
 
 
-def keys(face, client):
-    return face.do(client.prefix, "/x").items
+def keys(either, client):
+    return either.do(client.prefix, "/x").items
 
 
 @pytest.mark.parametrize("name", RECIPES)
-def test_several_clients_at_once(face, client, name):
-    uses = Uses(face, RECIPES[name])
-    asked = [in_thread(uses.many, face.client()) for _ in range(CLIENTS)]
+def test_several_clients_at_once(either, client, name):
+    uses = Uses(either, RECIPES[name])
+    asked = [in_thread(uses.many, either.client()) for _ in range(CLIENTS)]
     tokens = [token for each in asked for token in each.result(WAIT_SECONDS)]
     assert len(tokens) == CLIENTS * TIMES and uses.most <= uses.recipe.together
     uses.check(client, tokens)
 
 
 @pytest.mark.parametrize("name", RECIPES)
-def test_an_answer_is_lost_whichever_it_is(face, client, cluster, name):
+def test_an_answer_is_lost_whichever_it_is(either, client, cluster, name):
     """The write was carried out, and is asked for again: it must not count twice."""
-    uses = Uses(face, RECIPES[name])
+    uses = Uses(either, RECIPES[name])
     tokens = [uses.use(client)]
     for write in range(WRITES):
         cluster.do(lambda write=write: cluster.nodes["n1"].plan.extend([None] * write + [Plan.CUT_AFTER]))
@@ -159,8 +159,8 @@ def test_an_answer_is_lost_whichever_it_is(face, client, cluster, name):
 
 
 @pytest.mark.parametrize("name", RECIPES)
-def test_the_leader_is_killed_after_it_committed(face, client, cluster, name):
-    uses = Uses(face, RECIPES[name])
+def test_the_leader_is_killed_after_it_committed(either, client, cluster, name):
+    uses = Uses(either, RECIPES[name])
     tokens = [uses.use(client)]
     for write, leader, follower in ((0, "n1", "n2"), (1, "n2", "n3"), (2, "n3", "n1")):
         node = cluster.nodes[leader]
@@ -173,11 +173,11 @@ def test_the_leader_is_killed_after_it_committed(face, client, cluster, name):
     uses.check(client, tokens)
 
 
-def taken(face, client, recipe):
+def taken(either, client, recipe):
     """Holds all that there is. Returns what is held."""
     if recipe.rival is not None:
-        return [face.do(recipe.rival(client).acquire)]
-    return [face.do(take(recipe, client)) for _ in range(recipe.together)]
+        return [either.do(recipe.rival(client).acquire)]
+    return [either.do(take(recipe, client)) for _ in range(recipe.together)]
 
 
 def lease_of(held):
@@ -185,59 +185,59 @@ def lease_of(held):
 
 
 @pytest.mark.parametrize("name", HOLDERS)
-def test_a_holder_stands_still_for_longer_than_its_lease_lasts(face, client, name):
+def test_a_holder_stands_still_for_longer_than_its_lease_lasts(either, client, name):
     """Another one has its turn, and what the former holder does afterwards changes nothing."""
-    recipe, other = RECIPES[name], face.client()
-    held = taken(face, client, recipe)
-    waiting = face.begin(take(recipe, other))
+    recipe, other = RECIPES[name], either.client()
+    held = taken(either, client, recipe)
+    waiting = either.begin(take(recipe, other))
     for each in held:
         lease_of(each)._held.expires_at = float("-inf")  # it was stopped, and renewed nothing
-        face.do(other.revoke_lease, lease_of(each).id)  # the cluster did so when its time was over
+        either.do(other.revoke_lease, lease_of(each).id)  # the cluster did so when its time was over
     successor = waiting.result(WAIT_SECONDS)
     for each in held:
         assert each.remaining() == 0.0
         late = client.txn().when(each.is_held()).then(Operation.put("/y", "late"))
-        assert not face.do(late.commit)
+        assert not either.do(late.commit)
         wait_for(each.lost.is_set)
         with pytest.raises(NotHeld):
-            face.do(getattr(each, RECIPES[name].finish if recipe.rival is None else "release"))
+            either.do(getattr(each, RECIPES[name].finish if recipe.rival is None else "release"))
         assert each.token < successor.token
-    face.do(getattr(successor, recipe.finish))
+    either.do(getattr(successor, recipe.finish))
 
 
 @pytest.mark.parametrize("name", ["WriteLock", "ReadLock", "Semaphore", "Queue"])
-def test_a_client_is_killed_while_it_holds_and_another_while_it_waits(face, client, name):
+def test_a_client_is_killed_while_it_holds_and_another_while_it_waits(either, client, name):
     """The cluster ends their leases, and all others have their turn."""
-    uses = Uses(face, RECIPES[name])
-    held = taken(face, client, uses.recipe)
-    waiting = [in_thread(uses.use, face.client()) for _ in range(3)]
-    wait_for(lambda: len(leased(face, client)) == len(held) + 3)
+    uses = Uses(either, RECIPES[name])
+    held = taken(either, client, uses.recipe)
+    waiting = [in_thread(uses.use, either.client()) for _ in range(3)]
+    wait_for(lambda: len(leased(either, client)) == len(held) + 3)
     killed = {lease_of(each).id for each in held}
     for each in held:
         lease_of(each).release()  # nobody renews it any more
-    [victim, *_] = [lease for lease in leased(face, client) if lease not in killed]
+    [victim, *_] = [lease for lease in leased(either, client) if lease not in killed]
     for lease in (victim, *killed):
-        face.do(client.revoke_lease, lease)
+        either.do(client.revoke_lease, lease)
     ends = [each.exception(WAIT_SECONDS) for each in waiting]
     assert sorted(type(end) for end in ends if end) == [NotHeld]
-    assert len(keys(face, client)) == uses.recipe.left
+    assert len(keys(either, client)) == uses.recipe.left
 
 
 @pytest.mark.parametrize("name", [name for name in RECIPES if name not in HOLDERS])
-def test_a_client_is_killed_before_its_write_arrives(face, client, cluster, name):
+def test_a_client_is_killed_before_its_write_arrives(either, client, cluster, name):
     """It has read what the write depends on. The others go on as if it had never asked."""
-    uses, victim = Uses(face, RECIPES[name]), face.client()
+    uses, victim = Uses(either, RECIPES[name]), either.client()
     node = cluster.nodes["n1"]
-    face.do(victim.put, "/a", "1")  # opens its session
+    either.do(victim.put, "/a", "1")  # opens its session
     tokens = [uses.use(client)]
     cluster.do(lambda: node.plan.extend([Plan.LOSE] * 1000))
     asked = in_thread(uses.use, victim)
     wait_for(lambda: len(node.plan) < 1000)
-    face.do(victim.close)
+    either.do(victim.close)
     assert isinstance(asked.exception(WAIT_SECONDS), AssentError)
     cluster.do(node.plan.clear)
     uses.check(client, [*tokens, *uses.many(client)])
 
 
-def leased(face, client):
-    return [item.lease for item in keys(face, client) if item.lease]
+def leased(either, client):
+    return [item.lease for item in keys(either, client) if item.lease]

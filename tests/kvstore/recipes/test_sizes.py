@@ -8,18 +8,18 @@ from kvstore.client import HeldByAnother
 from kvstore.recipes import DoubleBarrier, Partitioner, Party, Semaphore, SizesDiffer
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Contender, Store
-from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 
 
 @pytest.mark.parametrize(("first", "second"), [(1, 3), (3, 1)])
-def test_a_semaphore_changes_its_size_only_when_nobody_holds_it(face, first, second):
-    client = face.client()
+def test_a_semaphore_changes_its_size_only_when_nobody_holds_it(either, first, second):
+    client = either.client()
     later = Semaphore(client, "/slots", second)
-    with face.holding(Semaphore(client, "/slots", first)):
+    with either.holding(Semaphore(client, "/slots", first)):
         with pytest.raises(SizesDiffer, match=f"/slots is in use with size {first}, .* names {second}"):
-            face.do(later.acquire)
-        assert len(face.do(client.prefix, "/slots/").items) == 1
-    with face.holding(later):
+            either.do(later.acquire)
+        assert len(either.do(client.prefix, "/slots/").items) == 1
+    with either.holding(later):
         pass
 
 
@@ -36,32 +36,32 @@ def test_a_client_that_is_about_to_be_refused_gets_no_other_one_refused():
     assert first.holds and right.holds
 
 
-def test_a_member_with_another_number_of_partitions_cannot_join(face):
-    client = face.client()
-    share = face.do(Partitioner(client, "/parts", 4).join)
+def test_a_member_with_another_number_of_partitions_cannot_join(either):
+    client = either.client()
+    share = either.do(Partitioner(client, "/parts", 4).join)
     with pytest.raises(SizesDiffer):
-        face.do(Partitioner(client, "/parts", 8).join)
-    assert len(face.do(share.partitions)) == 4
-    face.do(share.leave)
-    assert len(face.do(face.do(Partitioner(client, "/parts", 8).join).partitions)) == 8
+        either.do(Partitioner(client, "/parts", 8).join)
+    assert len(either.do(share.partitions)) == 4
+    either.do(share.leave)
+    assert len(either.do(either.do(Partitioner(client, "/parts", 8).join).partitions)) == 8
 
 
-def test_a_member_with_another_size_begins_no_round(face):
-    client = face.client()
+def test_a_member_with_another_size_begins_no_round(either):
+    client = either.client()
     barrier = DoubleBarrier(client, "/rounds", 2)
-    first = face.within(barrier, lambda _: "done")
-    wait_for(lambda: bool(face.do(Party(client, "/rounds/members").members)))
+    first = either.within(barrier, lambda _: "done")
+    wait_for(lambda: bool(either.do(Party(client, "/rounds/members").members)))
     with pytest.raises(SizesDiffer):
-        face.do(DoubleBarrier(client, "/rounds", 1).acquire)
-    assert face.do(client.get, "/rounds/round") is None
-    assert face.within(barrier, lambda _: "done").result(WAIT_SECONDS) == first.result(WAIT_SECONDS)
+        either.do(DoubleBarrier(client, "/rounds", 1).acquire)
+    assert either.do(client.get, "/rounds/round") is None
+    assert either.within(barrier, lambda _: "done").result(WAIT_SECONDS) == first.result(WAIT_SECONDS)
 
 
-def test_no_slot_is_given_beside_a_lock_of_the_same_name(face):
-    client = face.client()
+def test_no_slot_is_given_beside_a_lock_of_the_same_name(either):
+    client = either.client()
     slots = Semaphore(client, "/slots", 3, wait_seconds=0)
-    lock = face.do(client.lock("/slots").acquire)
+    lock = either.do(client.lock("/slots").acquire)
     with pytest.raises(HeldByAnother):
-        face.do(slots.acquire)
-    face.do(lock.release)
-    assert face.do(slots.acquire).token
+        either.do(slots.acquire)
+    either.do(lock.release)
+    assert either.do(slots.acquire).token

@@ -12,7 +12,7 @@ from kvstore.client import Client
 from kvstore.client import fork as forks
 from kvstore.recipes import Cache, Schedule
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from kvstore.errors import AssentError, RequestRefused
 from kvstore.recipes import DoubleBarrier, Jobs, Queue, RoundNotBegun, Schedule
 from kvstore.system.this_system import acquire
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 from tests.lab.waiters import WAITS, held_up, leases_of
 
 
@@ -37,12 +37,12 @@ def outlast(cluster, other, seconds):
 
 
 @pytest.mark.full
-def test_waiters_of_all_kinds_keep_their_leases_through_an_outage(face, cluster, other):
+def test_waiters_of_all_kinds_keep_their_leases_through_an_outage(either, cluster, other):
     waiters = []
     for kind in sorted(WAITS.keys() - {"barrier"}):
         ended = threading.Event()
         (rival := held_up(kind, other, f"/{kind}", ended.is_set)).__enter__()
-        waiting = face.begin(WAITS[kind], client := face.client(), f"/{kind}", 2)
+        waiting = either.begin(WAITS[kind], client := either.client(), f"/{kind}", 2)
         waiting.add_done_callback(lambda _, ended=ended: ended.set())
         waiters.append((rival, waiting, placed(client, other).id))
     cluster.lead(None)
@@ -53,17 +53,17 @@ def test_waiters_of_all_kinds_keep_their_leases_through_an_outage(face, cluster,
         assert other.get(waiting.result(WAIT_SECONDS).is_held().key).lease == lease
 
 
-def test_a_waiter_whose_lease_has_lapsed_renews_it_before_its_turn(face, other):
+def test_a_waiter_whose_lease_has_lapsed_renews_it_before_its_turn(either, other):
     with held_up("lock", other, "/it"):
-        waiting = face.begin(WAITS["lock"], client := face.client(), "/it", 600)
+        waiting = either.begin(WAITS["lock"], client := either.client(), "/it", 600)
         placed(client, other).expires_at = float("-inf")
     held = waiting.result(WAIT_SECONDS)
     assert held.remaining() > 0 and not held.lost.is_set()
 
 
-def test_a_lease_that_the_cluster_denies_ends_the_wait(face, other):
+def test_a_lease_that_the_cluster_denies_ends_the_wait(either, other):
     with held_up("lock", other, "/it"):
-        waiting = face.begin(WAITS["lock"], client := face.client(), "/it", 600)
+        waiting = either.begin(WAITS["lock"], client := either.client(), "/it", 600)
         (held := placed(client, other)).expires_at = float("-inf")
         other.revoke_lease(held.id)
     with pytest.raises(NotHeld):
@@ -71,9 +71,9 @@ def test_a_lease_that_the_cluster_denies_ends_the_wait(face, other):
 
 
 @pytest.mark.full
-def test_a_wait_ends_at_its_deadline_in_an_outage_and_its_place_goes_later(face, cluster, other):
+def test_a_wait_ends_at_its_deadline_in_an_outage_and_its_place_goes_later(either, cluster, other):
     with held_up("lock", other, "/it"):
-        waiting = face.begin((client := face.client()).lock("/it", ttl_seconds=2, wait_seconds=5).acquire)
+        waiting = either.begin((client := either.client()).lock("/it", ttl_seconds=2, wait_seconds=5).acquire)
         placed(client, other)
         cluster.lead(None)
         with pytest.raises(RequestRefused):
@@ -95,31 +95,31 @@ def test_a_thread_behind_a_holder_of_the_same_object_outlasts_an_outage(cluster,
         assert waiting.result(WAIT_SECONDS).token
 
 
-def test_a_client_does_not_pass_a_barrier_with_a_place_that_it_has_given_up(face, other):
-    client, lease = face.client(), other.grant_lease(600).id
+def test_a_client_does_not_pass_a_barrier_with_a_place_that_it_has_given_up(either, other):
+    client, lease = either.client(), other.grant_lease(600).id
     other.put(f"/it/members/{lease:x}", "", lease=lease)
     client._keeper()._given_up.add(lease, None)
     with pytest.raises(RoundNotBegun):
-        face.do(DoubleBarrier(client, "/it", 2, wait_seconds=0).acquire)
+        either.do(DoubleBarrier(client, "/it", 2, wait_seconds=0).acquire)
 
 
 @pytest.mark.full
-def test_the_end_of_a_job_waits_for_the_cluster(face, cluster, other):
+def test_the_end_of_a_job_waits_for_the_cluster(either, cluster, other):
     Queue(other, "/it").put("mail")
-    job = face.do(WAITS["queue"], client := face.client(), "/it", 600)
+    job = either.do(WAITS["queue"], client := either.client(), "/it", 600)
     cluster.lead(None)
     client._timeout_seconds = 0.05
-    ending = face.begin(job.done)
+    ending = either.begin(job.done)
     outlast(cluster, other, 0.5)
     ending.result(WAIT_SECONDS)
     assert Queue(other, "/it").length() == 0
 
 
-def test_a_worker_behind_a_killed_one_finds_a_job(face, other, monkeypatch):
+def test_a_worker_behind_a_killed_one_finds_a_job(either, other, monkeypatch):
     monkeypatch.setattr("kvstore.recipes.queue._STALL_SECONDS", 0.05, raising=False)
     lease = other.grant_lease(600).id
     other.put(f"/it/takers/{lease:x}", "delays", lease=lease)
-    waiting = face.begin(WAITS["queue"], client := face.client(), "/it", 600)
+    waiting = either.begin(WAITS["queue"], client := either.client(), "/it", 600)
     placed(client, other)
     Queue(other, "/it").put("mail")
     assert waiting.result(WAIT_SECONDS).value == b"mail"

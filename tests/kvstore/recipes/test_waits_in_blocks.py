@@ -12,7 +12,7 @@ from kvstore.client.locks.waits import OuterHolds
 from kvstore.recipes import Barrier, DoubleBarrier, Jobs, Queue, RateLimit, Schedule, Semaphore
 from kvstore.recipes.queue_claim import Claim
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up
 
 

@@ -67,11 +67,11 @@ def test_the_leader_gets_the_reads_of_a_near_node_in_trouble_until_that_is_back(
     assert node_of_a_read(desk) == "b"
 
 
-@pytest.mark.parametrize("face", [Client, AsyncClient])
-def test_the_choice_is_checked_and_goes_with_a_copy(face):
+@pytest.mark.parametrize("make", [Client, AsyncClient])
+def test_the_choice_is_checked_and_goes_with_a_copy(make):
     with pytest.raises(ValueError, match="reads: 'far' is neither"):
-        face("tcp://127.0.0.1:1", reads="far")
-    client = face("tcp://127.0.0.1:1", reads="near")
+        make("tcp://127.0.0.1:1", reads="far")
+    client = make("tcp://127.0.0.1:1", reads="near")
     copied = copy.copy(client)
     assert copied._engine.core.links.reads_near
     for each in (client, copied):

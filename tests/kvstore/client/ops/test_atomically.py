@@ -277,7 +277,7 @@ def test_something_else_than_a_function_is_refused(client):
         client.atomically(function)
 
 
-def test_the_asyncio_face_does_the_same(cluster, client_clock):
+def test_the_asyncio_client_does_the_same(cluster, client_clock):
     async def add(store):
         total = number_of(await store.get("/n")) + 1
         store.put("/n", str(total))
@@ -307,7 +307,7 @@ def test_the_asyncio_face_does_the_same(cluster, client_clock):
     asyncio.run(run())
 
 
-def test_the_asyncio_face_may_await_its_writes(cluster):
+def test_the_asyncio_client_may_await_its_writes(cluster):
     """As everywhere else with an AsyncClient."""
 
     async def move(store):
@@ -325,7 +325,7 @@ def test_the_asyncio_face_may_await_its_writes(cluster):
     assert asyncio.run(run()) == [(b"/b", b"1"), (b"/c", b"2"), (b"/d", b"3")]
 
 
-def test_the_asyncio_face_says_what_a_plain_function_lacks(cluster):
+def test_the_asyncio_client_says_what_a_plain_function_lacks(cluster):
     def wrong_key(store):
         return store.get(5)
 
@@ -344,5 +344,5 @@ def test_the_asyncio_face_says_what_a_plain_function_lacks(cluster):
     asyncio.run(run())
 
 
-def test_both_faces_explain_it():
+def test_both_clients_explain_it():
     assert inspect.getdoc(Client.atomically) and inspect.getdoc(AsyncClient.atomically)

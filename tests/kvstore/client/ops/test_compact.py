@@ -1,4 +1,4 @@
-"""COMPACT as a command: its results, once in a session, from both faces of the client, and by policy."""
+"""COMPACT as a command: its results, once in a session, from both clients, and by policy."""
 
 from __future__ import annotations
 

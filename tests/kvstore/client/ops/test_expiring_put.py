@@ -12,7 +12,7 @@ from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, Compare, ConditionFailed
 from kvstore.errors import EmptyKey, KeyNotFound, TooLarge
 from tests.kvstore.client.fake_server import FakeCluster
-from tests.kvstore.recipes.faces import FACES, Face
+from tests.kvstore.recipes.either_client import CLIENTS, EitherClient
 
 
 @pytest.fixture
@@ -22,35 +22,35 @@ def cluster():
         yield cluster
 
 
-@pytest.fixture(params=FACES)
-def face(request, cluster):
-    face = Face(request.param, cluster.endpoints)
-    yield face
-    face.close()
+@pytest.fixture(params=CLIENTS)
+def either(request, cluster):
+    either = EitherClient(request.param, cluster.endpoints)
+    yield either
+    either.close()
 
 
-def test_the_key_ends_with_a_lease_that_nobody_renews(face):
-    client = face.client()
-    face.do(client.put, "/app/a", "old")
-    result = face.do(client.under("/app").put, "/a", "new", ttl_seconds=59.5, previous=True)
-    item = face.do(client.get, "/app/a")
+def test_the_key_ends_with_a_lease_that_nobody_renews(either):
+    client = either.client()
+    either.do(client.put, "/app/a", "old")
+    result = either.do(client.under("/app").put, "/a", "new", ttl_seconds=59.5, previous=True)
+    item = either.do(client.get, "/app/a")
     assert (item.value, item.mod_revision, result.previous.value) == (b"new", result.revision, b"old")
-    assert face.do(client.lease_info, item.lease).ttl_seconds == 60
-    face.do(client.put, "/app/a", "", ttl_seconds=90, ignore_value=True)
-    item = face.do(client.get, "/app/a")
-    assert item.value == b"new" and face.do(client.leases).ids == [item.lease]
-    face.do(client.revoke_lease, item.lease)
-    assert face.do(client.get, "/app/a") is None
+    assert either.do(client.lease_info, item.lease).ttl_seconds == 60
+    either.do(client.put, "/app/a", "", ttl_seconds=90, ignore_value=True)
+    item = either.do(client.get, "/app/a")
+    assert item.value == b"new" and either.do(client.leases).ids == [item.lease]
+    either.do(client.revoke_lease, item.lease)
+    assert either.do(client.get, "/app/a") is None
 
 
-def test_a_condition_is_about_the_keys_of_the_client(face):
-    client = face.client()
-    put = partial(face.do, client.under("/app").put, "/a", ttl_seconds=60, message="mine")
-    face.do(client.put, "/a", "of another")
+def test_a_condition_is_about_the_keys_of_the_client(either):
+    client = either.client()
+    put = partial(either.do, client.under("/app").put, "/a", ttl_seconds=60, message="mine")
+    either.do(client.put, "/a", "of another")
     assert put("first", when=Compare.is_absent("/a")).revision
     with pytest.raises(ConditionFailed):
         put("second", when=[Compare.exists("/a"), Compare.is_absent("/a")])
-    assert face.do(client.get, "/app/a").value == b"first" and len(face.do(client.leases).ids) == 1
+    assert either.do(client.get, "/app/a").value == b"first" and len(either.do(client.leases).ids) == 1
 
 
 def test_it_keeps_its_place_among_the_writes_of_an_async_client(cluster):
@@ -62,8 +62,8 @@ def test_it_keeps_its_place_among_the_writes_of_an_async_client(cluster):
     assert asyncio.run(main()).value == b"last"
 
 
-def test_a_put_that_fails_leaves_no_lease(face):
-    client = face.client()
+def test_a_put_that_fails_leaves_no_lease(either):
+    client = either.client()
     for error, key, options in [
         (KeyNotFound, "/a", {"ignore_value": True}),
         (EmptyKey, "", {}),
@@ -77,8 +77,8 @@ def test_a_put_that_fails_leaves_no_lease(face):
         (ValueError, "/a", {"when": Compare.is_absent("/a"), "ttl_seconds": None}),
     ]:
         with pytest.raises(error):
-            face.do(client.put, key, "", **{"ttl_seconds": 60} | options)
-    assert not face.do(client.leases).ids and face.do(client.get, "/a") is None
+            either.do(client.put, key, "", **{"ttl_seconds": 60} | options)
+    assert not either.do(client.leases).ids and either.do(client.get, "/a") is None
 
 
 def test_the_command_line(cluster):

@@ -342,7 +342,7 @@ def test_a_path_has_a_whole_file_or_none(tmp_path: Path) -> None:
     assert {endpoint for endpoint, _ in nodes.asked[asked:]} == {B}
 
 
-def test_the_asyncio_face_takes_the_same_steps() -> None:
+def test_the_asyncio_client_takes_the_same_steps() -> None:
     nodes = Nodes()
     refusals = [Overloaded("")]
     nodes.fault = lambda _, request: refusals.pop() if refusals and isinstance(request, Read) else None

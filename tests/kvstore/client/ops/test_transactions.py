@@ -1,4 +1,4 @@
-"""Transactions through both faces of the client, against the store itself behind planned faults."""
+"""Transactions through both clients, against the store itself behind planned faults."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_a_transaction_takes_one_branch_and_answers_with_what_each_operation_did
         assert [item.value for item in found.items] == [b"2"]  # type: ignore[union-attr]
 
 
-def test_the_asyncio_face_does_the_same_and_many_at_a_time(cluster: FakeCluster) -> None:
+def test_the_asyncio_client_does_the_same_and_many_at_a_time(cluster: FakeCluster) -> None:
     async def run() -> None:
         async with AsyncClient(cluster.endpoints) as client:
             create = client.txn().when(Compare.is_absent("/once")).then(Operation.put("/once", "x"))

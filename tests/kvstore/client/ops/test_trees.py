@@ -1,4 +1,4 @@
-"""Trees of keys by way of both faces of the client, against a cluster of real sockets."""
+"""Trees of keys by way of both clients, against a cluster of real sockets."""
 
 from __future__ import annotations
 
@@ -142,7 +142,7 @@ def test_a_prefix_with_too_many_keys_for_one_delete_is_deleted_in_pieces_by_who_
         assert client.delete_all("/") == (31, 1, 1), "in one revision"
 
 
-def test_the_asyncio_face_does_the_same(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_asyncio_client_does_the_same(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "MAX_DELETE_KEYS", 3)
     monkeypatch.setattr(transactions, "MAX_TXN_KEYS", 3)
     monkeypatch.setattr(protocol, "MAX_DELETE_KEYS", 3)
@@ -185,7 +185,7 @@ def test_a_tree_is_watched_without_its_neighbours(cluster: FakeCluster) -> None:
             client.watch_tree("/a", start_revision=-1)
 
 
-def test_a_tree_is_watched_by_the_asyncio_face(cluster: FakeCluster) -> None:
+def test_a_tree_is_watched_by_the_asyncio_client(cluster: FakeCluster) -> None:
     async def scenario() -> None:
         async with AsyncClient(cluster.endpoints) as client, client.watch_tree("/a") as watch:
             for key in ("/ab", "/a-", "/a/b"):

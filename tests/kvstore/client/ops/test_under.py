@@ -234,7 +234,7 @@ def test_a_write_comes_again_after_a_lost_answer_as_any_other(cluster):
         assert cluster.applied(b"/app/a") == 2
 
 
-def test_the_asyncio_face_does_the_same(cluster):
+def test_the_asyncio_client_does_the_same(cluster):
     async def add(store):
         item = await store.get("/n")
         store.put("/n", "1" if item is None else str(int(item.value) + 1))

@@ -23,7 +23,7 @@ from kvstore.recipes.celery_beat import stopping
 from kvstore.recipes.celery_beat.entries import part_of, timetable_of
 from kvstore.recipes.schedules.timetable import Timetable
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 YEARLY = crontab(0, 0, day_of_month=1, month_of_year=1)
 REPORT = {"report": {"task": "report", "schedule": YEARLY}}

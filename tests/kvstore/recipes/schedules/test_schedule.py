@@ -15,7 +15,7 @@ from kvstore.client import AsyncClient, Client, RevisionWentBack
 from kvstore.client.steps import Sleep
 from kvstore.recipes import Jobs, Schedule
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS, NoClient
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 IDLE_SECONDS = float(os.environ.get("ASSENT_IDLE_SECONDS", "1"))
@@ -33,69 +33,69 @@ def jobs(cluster):
         yield Jobs(client)
 
 
-def test_each_due_time_is_run_once_by_one_of_the_workers(face):
+def test_each_due_time_is_run_once_by_one_of_the_workers(either):
     runs = []
-    schedules = [Schedule(face.client(), "job", 0.1, missed="all") for _ in range(3)]
+    schedules = [Schedule(either.client(), "job", 0.1, missed="all") for _ in range(3)]
     for schedule in schedules:
-        assert face.do(schedule, function := lambda run: runs.append(run)) is function
+        assert either.do(schedule, function := lambda run: runs.append(run)) is function
     wait_for(lambda: len(runs) >= 6)
-    assert all(face.do(schedule.stop) for schedule in schedules)
+    assert all(either.do(schedule.stop) for schedule in schedules)
     tenths = [round(run.due.timestamp() * 10) for run in runs]
     assert tenths == list(range(tenths[0], tenths[0] + len(runs)))
 
 
-def test_a_worker_wakes_for_a_request_and_outlives_what_its_function_raises(face, jobs, caplog):
+def test_a_worker_wakes_for_a_request_and_outlives_what_its_function_raises(either, jobs, caplog):
     ends = iter([lambda: 1 / 0, lambda: sys.exit(3), lambda: sys.exit(0)])
-    schedule = Schedule(face.client(), "job", "@yearly")
-    face.do(schedule.start, lambda: next(ends)())
+    schedule = Schedule(either.client(), "job", "@yearly")
+    either.do(schedule.start, lambda: next(ends)())
     errors = []
     for count in (1, 2, 3):
         jobs.run_now("job")
         wait_for(lambda count=count: sum(jobs.get("job").counts.values()) == count)
         errors.append(jobs.get("job").last.error)
     assert errors == ["ZeroDivisionError: division by zero", "RuntimeError: the job called sys.exit(3)", ""]
-    assert face.do(schedule.stop) and caplog.text.count("event=run_failed") == 2
+    assert either.do(schedule.stop) and caplog.text.count("event=run_failed") == 2
 
 
-def test_stop_waits_for_the_runs_and_one_worker_has_several_if_they_may_overlap(face, jobs):
+def test_stop_waits_for_the_runs_and_one_worker_has_several_if_they_may_overlap(either, jobs):
     begun, may_end = queue.Queue(), threading.Event()
 
     def job(run):
         begun.put(run)
-        return asyncio.to_thread(may_end.wait) if face.is_awaited else may_end.wait()
+        return asyncio.to_thread(may_end.wait) if either.is_awaited else may_end.wait()
 
-    schedule = Schedule(face.client(), "job", "@yearly", overlap="allow")
-    face.do(schedule.start, job)
+    schedule = Schedule(either.client(), "job", "@yearly", overlap="allow")
+    either.do(schedule.start, job)
     try:
         for _ in range(2):
             jobs.run_now("job")
             begun.get(timeout=WAIT_SECONDS)
-        assert not face.do(schedule.stop, wait_seconds=0.01)
+        assert not either.do(schedule.stop, wait_seconds=0.01)
     finally:
         may_end.set()
-    assert face.do(schedule.wait) and jobs.get("job").counts["ok"] == 2
+    assert either.do(schedule.wait) and jobs.get("job").counts["ok"] == 2
 
 
-def test_a_run_stops_its_own_schedule_and_a_closed_client_ends_another(face, jobs):
-    client = face.client()
+def test_a_run_stops_its_own_schedule_and_a_closed_client_ends_another(either, jobs):
+    client = either.client()
     first, second = Schedule(client, "first", "@yearly"), Schedule(client, "second", "@yearly")
-    face.do(first.start, lambda: first.stop())
-    face.do(second.start, lambda: None)
+    either.do(first.start, lambda: first.stop())
+    either.do(second.start, lambda: None)
     with pytest.raises(RuntimeError, match="running already"):
-        face.do(second.start, lambda: None)
+        either.do(second.start, lambda: None)
     jobs.run_now("first")
-    assert face.do(first.wait, wait_seconds=WAIT_SECONDS) and jobs.get("first").last.outcome == "ok"
-    face.do(client.close)
-    assert face.do(second.wait, wait_seconds=WAIT_SECONDS)
+    assert either.do(first.wait, wait_seconds=WAIT_SECONDS) and jobs.get("first").last.outcome == "ok"
+    either.do(client.close)
+    assert either.do(second.wait, wait_seconds=WAIT_SECONDS)
 
 
-def test_a_worker_starts_during_an_outage(face, cluster):
+def test_a_worker_starts_during_an_outage(either, cluster):
     cluster.lead(None)
     ran = threading.Event()
-    schedule = Schedule(face.client(timeout_seconds=0.2), "job", 0.1)
-    face.do(schedule.start, ran.set)
+    schedule = Schedule(either.client(timeout_seconds=0.2), "job", 0.1)
+    either.do(schedule.start, ran.set)
     cluster.lead("n2")
-    assert ran.wait(WAIT_SECONDS) and face.do(schedule.stop)
+    assert ran.wait(WAIT_SECONDS) and either.do(schedule.stop)
 
 
 @pytest.fixture
@@ -103,9 +103,9 @@ def short_pauses(monkeypatch):
     monkeypatch.setattr("kvstore.recipes.schedules.schedule.AGAIN_SECONDS", 0.01)
 
 
-def start_before_nodes_that_are_behind(face, cluster, is_wiped, function):
+def start_before_nodes_that_are_behind(either, cluster, is_wiped, function):
     """No watch begins there. Unless they are wiped, they answer no read either."""
-    face.do((client := face.client()).put, "/seen", "")
+    either.do((client := either.client()).put, "/seen", "")
 
     def fall_behind():
         for node in cluster.nodes.values():
@@ -114,23 +114,25 @@ def start_before_nodes_that_are_behind(face, cluster, is_wiped, function):
 
     cluster.do(fall_behind)
     client._timeout_seconds = 0.2
-    face.do(schedule := Schedule(client, "job", 0.1), function)  # unlike start(), this begins with the watch
+    either.do(
+        schedule := Schedule(client, "job", 0.1), function
+    )  # unlike start(), this begins with the watch
     return schedule
 
 
-def test_a_schedule_ends_on_a_wiped_cluster(face, cluster, short_pauses):
-    schedule = start_before_nodes_that_are_behind(face, cluster, True, lambda: None)
+def test_a_schedule_ends_on_a_wiped_cluster(either, cluster, short_pauses):
+    schedule = start_before_nodes_that_are_behind(either, cluster, True, lambda: None)
     with pytest.raises(RevisionWentBack):
-        face.do(schedule.wait, wait_seconds=WAIT_SECONDS)
+        either.do(schedule.wait, wait_seconds=WAIT_SECONDS)
 
 
-def test_a_schedule_outlasts_nodes_that_only_lag(face, cluster, short_pauses, caplog):
-    schedule = start_before_nodes_that_are_behind(face, cluster, False, (ran := threading.Event()).set)
+def test_a_schedule_outlasts_nodes_that_only_lag(either, cluster, short_pauses, caplog):
+    schedule = start_before_nodes_that_are_behind(either, cluster, False, (ran := threading.Event()).set)
     wait_for(lambda: "DeadlineExceeded" in caplog.text)
     schedule._client._timeout_seconds = WAIT_SECONDS
     for node in cluster.nodes.values():
         cluster.do(lambda node=node: (setattr(node, "lags", False), node.apply()))
-    assert ran.wait(WAIT_SECONDS) and face.do(schedule.stop)
+    assert ran.wait(WAIT_SECONDS) and either.do(schedule.stop)
 
 
 def test_a_lost_run_is_cancelled_and_repeated(cluster):
@@ -239,17 +241,17 @@ def other():
     pass
 
 
-def test_a_second_function_for_one_job_is_refused(face):
-    first, second = (Schedule(face.client(), "job", "@weekly") for _ in range(2))
-    face.do(first.start, one)
+def test_a_second_function_for_one_job_is_refused(either):
+    first, second = (Schedule(either.client(), "job", "@weekly") for _ in range(2))
+    either.do(first.start, one)
     for start in (second.start, second):
         with pytest.raises(ValueError, match=r"runs \S*one already"):
-            face.do(start, other)
-    assert face.do(first.stop)
+            either.do(start, other)
+    assert either.do(first.stop)
 
 
-def test_a_second_function_is_refused_while_the_first_one_starts(face):
-    first, second = (Schedule(face.client(), "job", "@weekly") for _ in range(2))
+def test_a_second_function_is_refused_while_the_first_one_starts(either):
+    first, second = (Schedule(either.client(), "job", "@weekly") for _ in range(2))
     is_asking, may_go_on, claim = threading.Event(), threading.Event(), first._claim
 
     def slow_claim(*arguments):
@@ -259,25 +261,25 @@ def test_a_second_function_is_refused_while_the_first_one_starts(face):
         return (yield from claim(*arguments))
 
     first._claim = slow_claim
-    starting = face.begin(first.start, one)
+    starting = either.begin(first.start, one)
     assert is_asking.wait(WAIT_SECONDS)
     with pytest.raises(ValueError, match="already"):
-        face.do(second.start, other)
+        either.do(second.start, other)
     may_go_on.set()
     starting.result(WAIT_SECONDS)
-    assert face.do(first.stop)
+    assert either.do(first.stop)
 
 
-def test_a_job_has_many_workers_of_one_function_and_another_after_their_end(face):
-    client, closed = face.client(), face.client()
-    face.do(Schedule(closed, "job", "@weekly").start, other)
-    face.do(closed.close)
-    together = [(client, one), (face.client(), one), (client.under("/shop"), other)]
+def test_a_job_has_many_workers_of_one_function_and_another_after_their_end(either):
+    client, closed = either.client(), either.client()
+    either.do(Schedule(closed, "job", "@weekly").start, other)
+    either.do(closed.close)
+    together = [(client, one), (either.client(), one), (client.under("/shop"), other)]
     for workers in together, [(client, other)]:
         schedules = [Schedule(each, "job", "@weekly") for each, _ in workers]
         for schedule, (_, function) in zip(schedules, workers, strict=True):
-            face.do(schedule.start, function)
-        assert all(face.do(schedule.stop) for schedule in schedules)
+            either.do(schedule.start, function)
+        assert all(either.do(schedule.stop) for schedule in schedules)
 
 
 @pytest.mark.parametrize(("when", "is_doubtful"), [("*/90 * * * *", True), (7 * 86400, True), (86400, False)])

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.recipes import Jobs
-from tests.kvstore.recipes.faces import WAIT_SECONDS
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 # The job goes on only once the program's end has stopped the schedule, and then asks for another run.

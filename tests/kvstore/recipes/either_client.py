@@ -1,4 +1,4 @@
-"""One way to call recipes of both faces, so that each test runs with both.
+"""One way to call recipes of both clients, so that each test runs with both.
 
 `do(recipe.add, 3)` blocks with a Client. With an AsyncClient it runs the coroutine in another thread's event
 loop, and blocks until the result is there.
@@ -16,7 +16,7 @@ from kvstore.client import AsyncClient, Client
 from kvstore.client.ops.paths import bare_name
 
 WAIT_SECONDS = 20.0
-FACES = {"threads": Client, "asyncio": AsyncClient}
+CLIENTS = {"threads": Client, "asyncio": AsyncClient}
 
 
 class NoClient:
@@ -27,12 +27,12 @@ class NoClient:
     )
 
 
-class Face:
+class EitherClient:
     """Owns the event loop and all clients of a test."""
 
     def __init__(self, name, endpoints):
         self.is_awaited = name == "asyncio"
-        self._make = FACES[name]
+        self._make = CLIENTS[name]
         self._endpoints = endpoints
         self._clients = []
         if self.is_awaited:
