@@ -154,7 +154,7 @@ class Residents:
                     break
             was_held = outer is not None and outer.remaining() > 0
             self._is_done.wait(rng.uniform(0.0, rng.choice((2.0, 20.0))))
-            must_fail = was_held and outer.lost.is_set() and not outer._tenure.is_taken_away
+            must_fail = was_held and outer.lost.is_set() and not outer._shared_hold.is_taken_away
             freed_at = monotonic()
         waited = Waited(kind, freed_at, ended.result(3 * PATIENT_SECONDS))
         waited = waited._replace(must_fail=must_fail, may_fail=outer is not None and outer.lost.is_set())

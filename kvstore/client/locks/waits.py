@@ -1,7 +1,7 @@
 """What a caller holds while it waits for something else. It cannot look at `lost` meanwhile, so its wait must
 not succeed after an outage has taken any of that.
 
-May know: origins, and the holders and tenures to which they lead; no request to the cluster.
+May know: origins, and the holders and shared holds to which they lead; no request to the cluster.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ class OuterHolds:
             if each.hold is not None
             and each.caller is caller
             and each.task in tasks
-            and each.hold.tenure.is_held
+            and each.hold.shared.is_held
         ]
-        self._losses = {each.hold.tenure.lost for each in self._own}
+        self._losses = {each.hold.shared.lost for each in self._own}
 
     def check_blocks(self) -> None:
         """Raises NotHeld if an outage has taken the hold of a block around the wait."""
@@ -41,11 +41,11 @@ class OuterHolds:
         if not any(lost.is_set() for lost in self._losses):
             return  # a batch may hold thousands of jobs, and each step of a wait comes here
         for each in self._own:
-            tenure = each.hold.tenure
+            shared = each.hold.shared
             # Runs and parties are not patient, and do not count: nobody would repeat a run that ended here.
-            is_taken = tenure.lost.is_set() and tenure.place.is_patient and not tenure.is_taken_away
+            is_taken = shared.lost.is_set() and shared.place.is_patient and not shared.is_taken_away
             if is_taken and (is_over or each.site is not None) and self._is_relied_on(each):
-                raise NotHeld(tenure.place.key, "was lost during a wait of its holder")
+                raise NotHeld(shared.place.key, "was lost during a wait of its holder")
 
     def _is_relied_on(self, origin: Origin) -> bool:
         if (holders := origin.holders()) is None:  # it is released

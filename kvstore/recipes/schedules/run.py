@@ -89,7 +89,7 @@ class Run(Held[AnyClient]):
             return
         self.why_ended = f"ended at its limit of {self._limit.seconds:g} s"
         client_log().error("event=run_too_long job=%r due=%s", self.name, self.due.isoformat())
-        self._held._tenure.lose(self.why_ended)  # first, because the cluster may be out of reach
+        self._held._shared_hold.lose(self.why_ended)  # first, because the cluster may be out of reach
         now_ms = self._entry.started_ms + self._duration_ms()
         with suppress(AssentError, ValueError):  # the claim expires then, and the run counts as dead
             yield from end_runs(self._client, self._name, {self._entry.lease}, self.why_ended, now_ms)
@@ -97,7 +97,7 @@ class Run(Held[AnyClient]):
     def _stray_seconds(self) -> float:
         """Returns how long its worker still waits for a run that has lost its claim in an outage. 0 for any
         other run."""
-        if self._is_over or self.why_ended or self._held.remaining() or self._held._tenure.is_taken_away:
+        if self._is_over or self.why_ended or self._held.remaining() or self._held._shared_hold.is_taken_away:
             return 0.0
         return 0.0 if self._is_interrupted else max(0.0, self._limit.left())
 

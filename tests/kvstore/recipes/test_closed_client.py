@@ -8,7 +8,7 @@ from kvstore.client.aio import locks
 
 def test_a_lock_starts_no_task_after_its_client_is_closed(cluster, monkeypatch):
     due = []
-    monkeypatch.setattr(locks._Tenure, "_guard_later", lambda tenure, *_: due.append(tenure._start_task))
+    monkeypatch.setattr(locks._SharedHold, "_guard_later", lambda shared, *_: due.append(shared._start_task))
 
     async def main():
         async with AsyncClient(cluster.endpoints) as client:

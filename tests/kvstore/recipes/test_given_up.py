@@ -104,7 +104,7 @@ def test_who_acquires_its_lost_lock_again_does_not_wait_for_itself(cluster, othe
     with Client(cluster.endpoints) as client:
         lock = client.lock("/lock", ttl_seconds=600, wait_seconds=WAIT_SECONDS)
         first = lock.acquire()
-        first._tenure.lose("as planned")
+        first._shared_hold.lose("as planned")
         assert lock.acquire().token > first.token
 
 

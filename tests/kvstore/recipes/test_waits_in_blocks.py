@@ -24,9 +24,9 @@ def client(cluster):
 
 def lapse(held):
     """Does to a hold what an outage does."""
-    tenure = getattr(held, "_held", held)._tenure
-    tenure._held.expires_at = float("-inf")
-    tenure.lose("it was not renewed in time")
+    shared = getattr(held, "_held", held)._shared_hold
+    shared._held.expires_at = float("-inf")
+    shared.lose("it was not renewed in time")
 
 
 def error_of_wait(client, kind, block, lose=lapse):

@@ -241,7 +241,7 @@ def test_a_holder_hears_of_a_loss_though_all_tasks_were_cancelled(cluster: FakeC
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         with pytest.raises(NotHeld):
             async with client.lock("/lock", ttl_seconds=600) as lock:
-                while not isinstance(lock._tenure._guarding, asyncio.Task):
+                while not isinstance(lock._shared_hold._guarding, asyncio.Task):
                     await asyncio.sleep(0.002)
                 cancel_all_others()
                 await other.delete(lock.key)
@@ -292,7 +292,7 @@ def test_a_body_that_is_cancelled_from_outside_stays_cancelled_though_its_lock_i
             task = asyncio.ensure_future(hold())
             lock = await entered
             if is_lost:
-                lock._tenure.lose("lost")
+                lock._shared_hold.lose("lost")
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task

@@ -1,8 +1,8 @@
-"""One stay in a lock's queue: a lease and a key, from the claim until the release or the loss.
+"""A hold as the cluster has it: a lease and a key, from the claim until the release or the loss.
 
-May know: the queue, leases, and the steps that come one after the other; no event loop, and nothing of who
-shares a lock object. A method that has to wait is a generator. The client's threads and timers refer to a
-tenure, so it refers to none of the objects that the program has.
+May know: the line, leases, and the steps that come one after the other; no event loop, and nothing of who
+shares a lock object. A method that has to wait is a generator. Nested holds share one `SharedHold`. The
+client's threads and timers refer to it, so it refers to none of the objects that the program has.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _LEAVE_SECONDS: Final = 1.0  # for a waiter to leave after an interrupt or in an
 
 
 class Terms(NamedTuple):
-    """What all tenures of a lock have in common."""
+    """What all shared holds of a lock have in common."""
 
     client: Any  # blocking or asyncio, like the lock
     name: bytes
@@ -59,7 +59,7 @@ def _random_id() -> int:
     return 1 << 52 | int.from_bytes(os.urandom(7)) >> 4
 
 
-class Tenure(ABC):
+class SharedHold(ABC):
     event_type: ClassVar[type[Any]]
     lease: BaseLease
     place: Place
