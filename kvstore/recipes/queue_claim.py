@@ -1,4 +1,4 @@
-"""A worker's place among those that wait for a job, and then its claim on a job.
+"""A worker that waits in line for a job, and then its claim on that job.
 
 May know: the line of the client's locks, and steps. A worker that waits has the key `<name>/takers/<lease>`.
 The node keeps its request until there are as many free jobs as workers up to it, so a new job wakes one.

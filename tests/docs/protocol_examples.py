@@ -9,7 +9,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.base.codes import CLIENTS, WAIT
-from kvstore.client.locks.line import Place
+from kvstore.client.locks.line import Contender
 from kvstore.client.ops.txn import transaction_call
 from kvstore.protocol import watch
 from kvstore.protocol.admin import ListMembers, encode_admin
@@ -40,7 +40,7 @@ class _Lease:
 
 def _claim_body() -> bytes:
     """How the client library takes its place in the queue of a lock."""
-    claim = transaction_call(Place(LOCK, b"me", _Lease(), 5.0)._claim(())).encode
+    claim = transaction_call(Contender(LOCK, b"me", _Lease(), 5.0)._claim(())).encode
     assert claim is not None, "to take a place is to write"
     return claim(9, 3, 3, flags=0)
 

@@ -31,19 +31,19 @@ PAGE_KEYS: Final = 1000
 Span: TypeAlias = tuple[bytes, bytes]
 
 
-def place_key(name: bytes, lease: int) -> bytes:
+def contender_key(name: bytes, lease: int) -> bytes:
     """Returns the key of the contender that has this lease."""
     return b"%s/%x" % (name, lease)
 
 
 def lock_of(key: bytes, lease: int) -> bytes:
     """Returns the name of the lock or election for which the key of this lease contends. Empty: for none."""
-    return lock_of_queue(queue_of(key, lease) or b"")
+    return lock_of_line(queue_of(key, lease) or b"")
 
 
-def lock_of_queue(queue: bytes) -> bytes:
+def lock_of_line(line: bytes) -> bytes:
     """Returns the name that the readers, the writers and the plain contenders of a lock have in common."""
-    return queue.removesuffix(READERS if queue.endswith(READERS) else WRITERS) or queue
+    return line.removesuffix(READERS if line.endswith(READERS) else WRITERS) or line
 
 
 def contends(name: bytes, item: KeyValue) -> bool:

@@ -1,7 +1,8 @@
-"""The queue for a lock or an election: a contender's place in it, and what it waits for.
+"""The line for a lock or an election: a contender, and its two ways to wait.
 
-May know: transactions, results and the lease of a place; no socket, thread, clock or event loop. A generator
-yields the steps one by one, and is sent their outcomes. The blocking or the asyncio client runs the steps.
+May know: transactions, results and the lease of a contender; no socket, thread, clock or event loop. A
+generator yields the steps one by one, and is sent their outcomes. The blocking or the asyncio client runs the
+steps.
 
 A contender's key is `<name>/<its lease in hexadecimal digits>`. The contender whose key has the lowest
 create_revision holds the lock, and that number is its token. So each later holder has a higher token.
@@ -24,8 +25,8 @@ from kvstore.client.engine.keepalive import BaseLease
 from kvstore.client.engine.timeouts import MAX_LAG_SECONDS
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import Span, contends, find_all
+from kvstore.client.locks.contenders import contender_key as contender_key
 from kvstore.client.locks.contenders import lock_of as lock_of
-from kvstore.client.locks.contenders import place_key as place_key
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call, OldTurn, read_call
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
@@ -37,14 +38,14 @@ from kvstore.protocol.key_paths import below
 from kvstore.protocol.locks import FOLDERS, GONE, HELD, MAX_WAIT_MS, WAITING, turn_body
 
 _LONGEST_LEASE: Final = b"f" * 16
-_MAX_COMPARED: Final = 16  # contenders that a waiter remembers; with more, each look reads the queue
-_LAPSED_SECONDS: Final = 1.0  # between two looks of a waiter whose lease has yet to be renewed
+_MAX_COMPARED: Final = 16  # earlier contenders that one remembers; with more, each look reads the line
+_LAPSED_SECONDS: Final = 1.0  # between two looks of a contender whose lease has yet to be renewed
 _LONGEST_SECONDS: Final = MAX_WAIT_MS / 1000
 _CANNOT_WAIT: Final = Overloaded, TooLarge, OldTurn
 
 
 class KeptLease(Protocol):
-    """What a place needs of a Lease or an AsyncLease."""
+    """What a contender needs of a Lease or an AsyncLease."""
 
     @property
     def id(self) -> int: ...
@@ -61,26 +62,26 @@ def checked_name(name: str | bytes) -> bytes:
     return encoded
 
 
-PlaceMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Place]"
-"""Makes a place from a name, a value, a lease and the client's timeout."""
+ContenderMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Contender]"
+"""Makes a contender from a name, a value, a lease and the client's timeout."""
 
 
-class Place:
-    """A contender's place in the queue. Owned by its lock or leadership."""
+class Contender:
+    """A contender in the line, which waits by watches. Owned by its lock or leadership."""
 
     is_in_line = True  # it begins with join()
     is_patient = True  # it waits for others, and an outage does not end that
-    is_counted = False  # a place that its client has given up would pass for a companion
+    is_counted = False  # a contender that its client has given up would pass for a companion
     is_ending = False  # its holder has asked the cluster to end it and its lease, so that is no loss
     has_ended = False  # and the cluster has done so
     is_exclusive = True  # another contender of its kind has to wait for it
-    _most = 1  # how many of the contenders before it the place has to see
+    _most = 1  # how many of the earlier contenders it has to see
 
     def __init__(
         self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, rivals: bytes = b""
     ) -> None:
         """Waits for the earlier contenders for `rivals`, by default those for the same name."""
-        self.key = place_key(name, lease.id)
+        self.key = contender_key(name, lease.id)
         self.token = 0  # until the key exists
         self.former: KeyValue | None = None  # its key, if that existed before the contender joined
         self._rivals = rivals or name
@@ -105,9 +106,9 @@ class Place:
         self._lease, self._begun = lease, begun
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
-        """Joins the queue, and ends when no other contender is before this one.
+        """Joins the line, and ends when no other contender is before this one.
 
-        Raises HeldByAnother when no seconds are left, and NotHeld if the place was lost.
+        Raises HeldByAnother when no seconds are left, and NotHeld if its key was lost.
         """
         yield from self.join(seconds_left)
         yield from self._wait_by_watches(seconds_left)
@@ -124,7 +125,7 @@ class Place:
             yield from self._await(ahead, seconds)
 
     def _await(self, change: Change, seconds_left: float, most_seconds: float = FOREVER) -> Steps[bool]:
-        """Returns whether the change came. Waits no longer than the lease lasts, to notice a lost place."""
+        """Returns whether the change came. Waits no longer than the lease lasts, to notice a lost key."""
         try:
             has_come: bool = yield change._replace(
                 timeout_seconds=self._watch_seconds(seconds_left),
@@ -186,7 +187,7 @@ class Place:
         return isinstance(self._lease, BaseLease) and self._lease._is_patient
 
     def _lease_seconds(self) -> float:
-        """Returns how long the place is taken to last. Raises NotHeld if the lease is over."""
+        """Returns how long its key is taken to last. Raises NotHeld if the lease is over."""
         seconds = max(self._lease.remaining(), _LAPSED_SECONDS if self._outlasts_outage() else 0.0)
         if seconds <= 0:
             raise NotHeld(self.key)
@@ -195,20 +196,20 @@ class Place:
     def _answer_seconds(self, seconds_left: float) -> float:
         """Returns how long to wait for an answer. Raises NotHeld if the lease is over.
 
-        That is as long as the lock may take, but at least the client's own timeout. Only a waiter goes on
-        beyond its lease: one call spans the outage, so the session applies a write once.
+        That is as long as the lock may take, but at least the client's own timeout. Only a contender that
+        waits goes on beyond its lease: one call spans the outage, so the session applies a write once.
         """
         seconds = min(self._lease_seconds(), max(seconds_left, self._timeout_seconds))
         return max(seconds, min(seconds_left, FOREVER)) if self._outlasts_outage() else seconds
 
     def _watch_seconds(self, seconds_left: float) -> float:
-        """A waiter whose watch does not begin has to look again, or it would hold up those behind it."""
+        """A contender whose watch does not begin has to look again, or it would hold up those behind it."""
         if self._outlasts_outage():
             return min(seconds_left, self._lease_seconds())
         return self._answer_seconds(seconds_left)
 
     def _claim(self, spans: tuple[Span, ...]) -> Tree:
-        """The transaction that looks at the queue and joins it. If it is repeated, it finds its own key."""
+        """The transaction that looks at the line and joins it. If it is repeated, it finds its own key."""
         get = Operation.get(self.key)
         put = Operation.put(self.key, self._value, lease=self._lease.id)
         return Tree((Compare.is_absent(self.key),), (*self._last_before(spans), put), (get,))
@@ -238,7 +239,7 @@ class Place:
         """Returns the contenders right before this one as of `revision`, the latest first. Raises NotHeld if
         its own key is gone.
 
-        One request is enough, unless other keys are among them. A node reads and sorts the whole queue to
+        One request is enough, unless other keys are among them. A node reads and sorts the whole line to
         find them. So the request first compares the contenders of the last look: nobody can join before this
         one, and while they are unchanged they are still the answer.
         """
@@ -300,10 +301,10 @@ class Place:
         return Change(before[0].key, self.revision + 1) if before else None
 
 
-class Turn(Place):
-    """The place of a lock, a leader, a reader or a writer, for which the node waits.
+class Turn(Contender):
+    """The contender of a lock, a leader, a reader or a writer, for which the node waits.
 
-    The client claims it, and asks once when its turn comes. It asks the leader, because a follower may lag.
+    It joins the line, and asks once when its turn comes. It asks the leader, because a follower may lag.
     At a leader that has no room, it waits by watches, as any other. A holder always watches its key.
     """
 

@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 from kvstore.client.engine.keepalive import RENEWALS_PER_TTL, BaseLease, Flag, Held, renew_if_late
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import name_holder
-from kvstore.client.locks.line import Place, PlaceMaker
+from kvstore.client.locks.line import Contender, ContenderMaker
 from kvstore.client.locks.waits import OuterHolds
 from kvstore.client.logger import client_log, log_loss
 from kvstore.client.ops.leases import grant_call, keep_alive_call
@@ -29,7 +29,7 @@ from kvstore.system.lease_clock import lease_now
 # A lock that is released sooner needs no watch of its key. A later watch misses nothing: it reads the
 # history.
 UNWATCHED_SECONDS: Final = 0.02
-_LEAVE_SECONDS: Final = 1.0  # for a waiter to leave after an interrupt or in an outage. The keeper goes on
+_LEAVE_SECONDS: Final = 1.0  # for a contender to leave after an interrupt or in an outage. The keeper goes on
 
 
 class Terms(NamedTuple):
@@ -38,7 +38,7 @@ class Terms(NamedTuple):
     client: Any  # blocking or asyncio, like the lock
     name: bytes
     value: bytes
-    make_place: PlaceMaker
+    make_contender: ContenderMaker
     ttl_seconds: float
     wait_seconds: float
     on_lost: Callable[[], object] | None
@@ -62,7 +62,7 @@ def _random_id() -> int:
 class SharedHold(ABC):
     event_type: ClassVar[type[Any]]
     lease: BaseLease
-    place: Place
+    contender: Contender
 
     def __init__(self, terms: Terms, mutex: Any) -> None:
         self.terms = terms
@@ -105,9 +105,9 @@ class SharedHold(ABC):
         yield from self._grant(patience if has_waited else None)
         try:
             try:
-                if self.place.is_counted:
+                if self.contender.is_counted:
                     yield from client._keeper().revoke_given_up(
-                        lambda: self.place._answer_seconds(seconds_left())
+                        lambda: self.contender._answer_seconds(seconds_left())
                     )
                 yield from self._wait_for_turn(seconds_left, outer)
                 self._begin(lost)
@@ -122,7 +122,7 @@ class SharedHold(ABC):
                         yield from self.lease._revoke_within(min(_LEAVE_SECONDS, client._timeout_seconds))
                 raise
         except HeldByAnother as error:
-            if type(error) is not HeldByAnother or not self.place.is_in_line:
+            if type(error) is not HeldByAnother or not self.contender.is_in_line:
                 raise
             raise HeldByAnother(error.name, (yield from name_holder(error.name))) from None
 
@@ -130,35 +130,37 @@ class SharedHold(ABC):
         """Raises NotHeld if an outage takes another hold of the caller, which cannot look at `lost`."""
 
         def checked_seconds() -> float:
-            if self.place.is_patient:
+            if self.contender.is_patient:
                 outer.check_blocks()
             return seconds_left()
 
         try:
-            yield from self.place.wait_for_turn(checked_seconds)
+            yield from self.contender.wait_for_turn(checked_seconds)
         except NotHeld:
             if self._held.is_lost and not self._held.why_lost:  # close() has revoked the lease
                 raise ClientClosed from None
             raise
         try:
             yield from self._renew_if_late(seconds_left)
-            if self.place.is_patient:
+            if self.contender.is_patient:
                 outer.check_all()
         except GeneratorExit:
             raise
         except BaseException as error:
             with suppress(AssentError):
-                yield from self.place.pass_up(None if isinstance(error, NotHeld) else _LEAVE_SECONDS)
+                yield from self.contender.pass_up(None if isinstance(error, NotHeld) else _LEAVE_SECONDS)
             raise
 
     def _renew_if_late(self, seconds_left: Callable[[], float]) -> Steps[None]:
-        """After an outage, only a renewal proves that the turn is still this waiter's."""
+        """After an outage, only a renewal proves that the turn is still this contender's."""
         least_seconds = self.lease.ttl_seconds / RENEWALS_PER_TTL
         while self.lease._is_patient and self.lease.remaining() <= least_seconds:
             asked_at = lease_now()
-            renewed = yield Ask(keep_alive_call([self.lease.id]), self.place._answer_seconds(seconds_left()))
+            renewed = yield Ask(
+                keep_alive_call([self.lease.id]), self.contender._answer_seconds(seconds_left())
+            )
             if not any(renewed.ttls):
-                raise NotHeld(self.place.key)
+                raise NotHeld(self.contender.key)
             self._held.renewed(asked_at)
             least_seconds /= 2  # a slow cluster may never leave more
 
@@ -166,20 +168,22 @@ class SharedHold(ABC):
         """The client chooses the lease's id, so that the claim can go in the same frame as the grant."""
         terms, asked, asked_at = self.terms, _Asked(_random_id()), lease_now()
         client = terms.client
-        place = self.place = terms.make_place(terms.name, terms.value, asked, client._timeout_seconds)
-        calls = [grant_call(terms.ttl_seconds, asked.id), *place.first_calls()]
-        leave = place.undo_call
+        contender = self.contender = terms.make_contender(
+            terms.name, terms.value, asked, client._timeout_seconds
+        )
+        calls = [grant_call(terms.ttl_seconds, asked.id), *contender.first_calls()]
+        leave = contender.undo_call
         unsettled, grant, claims = client._keeper().unsettled, None, []
         unsettled[asked.id] = lambda: client.lowlevel.whole(leave())
         try:
             grant, *claims = yield Send(calls, timeout_seconds)
             granted = yield Finish(grant)
             self.lease = self._keep(granted, (yield from renew_if_late(granted, asked_at)))
-            self._held.is_patient = place.is_patient
+            self._held.is_patient = contender.is_patient
             self._held.is_for_waiting = self._held.is_of_lock = True
         except LeaseExists:  # it is another's, and so is the key unless this claim has put it
             with suppress(AssentError):
-                if claims and place.is_in_line and (yield Finish(claims[0])).succeeded:
+                if claims and contender.is_in_line and (yield Finish(claims[0])).succeeded:
                     yield leave()
             raise
         except (NotApplied, GeneratorExit):
@@ -193,12 +197,12 @@ class SharedHold(ABC):
             raise
         finally:
             del unsettled[asked.id]
-        place.go_on(self.lease, claims)
+        contender.go_on(self.lease, claims)
 
     def _begin(self, lost: Flag) -> None:
         with self._mutex:
             if self.lease.lost.is_set() or self._held.is_lost:
-                raise NotHeld(self.place.key)
+                raise NotHeld(self.contender.key)
             self._events.append(lost)
             self.is_held = True
             self.start_guard()
@@ -219,28 +223,28 @@ class SharedHold(ABC):
         """Gives the lock to the next client, after stop(). Returns False if it was lost before."""
         was_there = True
         try:
-            if self.place.has_ended:
+            if self.contender.has_ended:
                 self.lease._stop()
                 self.lease._is_cleared = True
                 return True
             if self.lease.remaining() <= 0:
                 return False  # without waiting for the cluster, which may be out of reach
             was_there = (yield from self.lease._revoke()).deleted > 0
-            yield from self.place.leave()
+            yield from self.contender.leave()
         except LeaseNotFound:
             return False
         except AssentError as error:
-            client_log().debug("event=release_failed key=%r error=%r", self.place.key, error)
+            client_log().debug("event=release_failed key=%r error=%r", self.contender.key, error)
         finally:
             self.give_up()
         return was_there
 
     def _guard(self) -> Steps[None]:
         """Watches the key of a held lock. The lock is lost when the key is gone, or when nobody can tell."""
-        if self.place.is_ending:
+        if self.contender.is_ending:
             return
         try:
-            yield from self.place.keep()
+            yield from self.contender.keep()
         except AssentError as error:
             self.lose(f"its key cannot be watched: {error}", is_unanswered=is_outage(error))
         else:
@@ -254,7 +258,7 @@ class SharedHold(ABC):
     def lose(self, reason: str, *, is_unanswered: bool = False) -> None:
         """Marks the lock as lost, because its key is or may be gone."""
         with self._mutex:
-            if not self.is_held or self.place.is_ending:
+            if not self.is_held or self.contender.is_ending:
                 return
             self.is_taken_away = not is_unanswered and lease_now() < self._held.expires_at
             self.is_held = False
@@ -273,4 +277,6 @@ class SharedHold(ABC):
 
     def _log(self, what: str, reason: str) -> None:
         terms = self.terms
-        log_loss("event=%s_%s name=%r key=%r reason=%r", terms.kind, what, terms.name, self.place.key, reason)
+        log_loss(
+            "event=%s_%s name=%r key=%r reason=%r", terms.kind, what, terms.name, self.contender.key, reason
+        )

@@ -43,9 +43,9 @@ class OuterHolds:
         for each in self._own:
             shared = each.hold.shared
             # Runs and parties are not patient, and do not count: nobody would repeat a run that ended here.
-            is_taken = shared.lost.is_set() and shared.place.is_patient and not shared.is_taken_away
+            is_taken = shared.lost.is_set() and shared.contender.is_patient and not shared.is_taken_away
             if is_taken and (is_over or each.site is not None) and self._is_relied_on(each):
-                raise NotHeld(shared.place.key, "was lost during a wait of its holder")
+                raise NotHeld(shared.contender.key, "was lost during a wait of its holder")
 
     def _is_relied_on(self, origin: Origin) -> bool:
         if (holders := origin.holders()) is None:  # it is released

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvstore.client import both
 from kvstore.client.both import AnyClient
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks.line import KeptLease, Place
+from kvstore.client.locks.line import Contender, KeptLease
 from kvstore.client.logger import client_log
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps
@@ -64,7 +64,7 @@ class Run(Held[AnyClient]):
 
     def __init__(self, client: AnyClient, path: bytes, held: Any, max_seconds: float = math.inf) -> None:
         super().__init__(client, path, held)
-        self._entry: Entry = held._place.entry
+        self._entry: Entry = held._contender.entry
         self._began_at = lease_now()
         self._is_over = False  # finished, or given up
         self._is_interrupted = False  # its block has ended without an outcome
@@ -283,8 +283,8 @@ def claim(
         raise
 
 
-class _Claim(Place):
-    """The key of a run. Nobody queues for it."""
+class _Claim(Contender):
+    """The key of a run. Nobody waits for it."""
 
     is_in_line = False
     is_patient = False

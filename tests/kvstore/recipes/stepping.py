@@ -1,4 +1,4 @@
-"""Lets waiters take steps in random order."""
+"""Lets contenders take steps in random order."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from kvstore.errors import Unreachable
 from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
 from kvstore.recipes.double_barrier import _Member
 from tests.harness.waiting import wait_for
-from tests.kvstore.client.lock_contenders import Contender, Store
+from tests.kvstore.client.lock_contenders import Stepper, Store
 from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 
 SIZE = 3
@@ -154,7 +154,7 @@ def test_an_exception_ends_the_part_of_one_member(either):
 
 
 def member_of(store, size, wait_seconds=60.0):
-    return Contender(store, wait_seconds, b"/step", partial(_Member, size=size, client=NoClient()))
+    return Stepper(store, wait_seconds, b"/step", partial(_Member, size=size, client=NoClient()))
 
 
 def take_steps(member, count=100):
@@ -188,7 +188,7 @@ def test_a_round_begins_with_more_members_than_a_transaction_can_compare():
 
 def test_a_member_that_gives_up_in_an_outage_is_told_that_no_round_has_begun():
     hasty = member_of(Store(), 2, 0.0)
-    while not (hasty.place.token and hasty.step.call.kind == protocol.WRITE):
+    while not (hasty.contender.token and hasty.step.call.kind == protocol.WRITE):
         hasty.go_on()
     with pytest.raises(RoundNotBegun):
         hasty.steps.throw(Unreachable(()))

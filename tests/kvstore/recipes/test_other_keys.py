@@ -22,7 +22,7 @@ from kvstore.recipes import (
 )
 from tests.harness.draws import draws
 from tests.harness.waiting import wait_for
-from tests.kvstore.client.lock_contenders import Contender, Store
+from tests.kvstore.client.lock_contenders import Stepper, Store
 from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 from tests.kvstore.recipes.stepping import go_on
 
@@ -67,17 +67,17 @@ def test_a_contender_is_named_after_its_own_lease(key, lease, name):
 def test_turns_are_those_of_the_contenders_whatever_lies_between_them(seed):
     rng, store, alive = random.Random(seed), Store(), []
     [[_, _, lease, _]] = store.apply(leases.grant_body(0, 0, 0, 10, 0))
-    kinds = [kind(NoClient(), "/a")._places() for kind in (ReadLock, ReadLock, WriteLock)]
+    kinds = [kind(NoClient(), "/a")._contenders() for kind in (ReadLock, ReadLock, WriteLock)]
     for _ in range(60):
         for _ in range(rng.randrange(4)):
             folder = rng.choice([b"", b"/read", b"/write", b"/b", b"/b/c", b"/1"])
             store.put(b"/a%s/%x" % (folder, rng.randrange(1000, 1100)), lease=rng.choice([0, lease]))
         name, *place = rng.choice([*kinds, (b"/a",)])
-        alive.append(Contender(store, 60.0, name, *place))
+        alive.append(Stepper(store, 60.0, name, *place))
         if rng.random() < 0.7 and len(alive) > 3:
             store.revoke(alive.pop(rng.randrange(3)).id)
         go_on(rng, alive)
-        readers = [b"/read/" in one.place.key for one in alive]
+        readers = [b"/read/" in one.contender.key for one in alive]
         assert [one.holds for one in alive] == [not at or all(readers[: at + 1]) for at in range(len(alive))]
 
 

@@ -7,7 +7,7 @@ import pytest
 from kvstore.client import HeldByAnother
 from kvstore.recipes import DoubleBarrier, Partitioner, Party, Semaphore, SizesDiffer
 from tests.harness.waiting import wait_for
-from tests.kvstore.client.lock_contenders import Contender, Store
+from tests.kvstore.client.lock_contenders import Stepper, Store
 from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
 
 
@@ -25,8 +25,8 @@ def test_a_semaphore_changes_its_size_only_when_nobody_holds_it(either, first, s
 
 def test_a_client_that_is_about_to_be_refused_gets_no_other_one_refused():
     store = Store()
-    places = (Semaphore(NoClient(), "/slots", size)._places() for size in (3, 5, 3))
-    first, wrong, right = (Contender(store, 60.0, *place) for place in places)
+    places = (Semaphore(NoClient(), "/slots", size)._contenders() for size in (3, 5, 3))
+    first, wrong, right = (Stepper(store, 60.0, *place) for place in places)
     first.go_as_far_as_it_can()
     with pytest.raises(SizesDiffer):
         wrong.go_as_far_as_it_can()  # its key stays until it revokes its lease

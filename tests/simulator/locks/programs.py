@@ -12,7 +12,7 @@ from actors.memory_transport import MemoryFrame
 from kvstore.client.engine.keepalive import BaseLease
 from kvstore.client.engine.watches import Phase, Watch
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
-from kvstore.client.locks.line import Place, Turn
+from kvstore.client.locks.line import Contender, Turn
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import grant_call, keep_alive_call, revoke_call
 from kvstore.client.steps import Ask, Change, Sleep, Steps
@@ -33,15 +33,15 @@ DEATHS = 0.02  # the share of holders that never release
 
 
 class NewReader(_Reader):
-    _who_is_ahead = Place._who_is_ahead  # the product's choice is random, and does not come from the seed
+    _who_is_ahead = Contender._who_is_ahead  # the product's choice is random, and does not come from the seed
 
 
 class OldReader(NewReader):
-    wait_for_turn, _claim = Place.wait_for_turn, Place._claim
+    wait_for_turn, _claim = Contender.wait_for_turn, Contender._claim
 
 
 PLACES = {
-    "watches": {PLAIN: Place, READER: OldReader, WRITER: Place},
+    "watches": {PLAIN: Contender, READER: OldReader, WRITER: Contender},
     "WAIT": {PLAIN: Turn, READER: NewReader, WRITER: Turn},
 }
 

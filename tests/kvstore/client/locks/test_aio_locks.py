@@ -99,13 +99,13 @@ def test_tasks_that_share_a_lock_exclude_each_other(cluster: FakeCluster) -> Non
 
 
 async def is_granted(client: AsyncClient) -> None:
-    """Its key may be in the queue before the client has heard of its lease."""
+    """Its key may be in the line before the client has heard of its lease."""
     while client._keeper().unsettled:
         await asyncio.sleep(0.002)
 
 
 async def comes_to(client: AsyncClient, count: int) -> None:
-    """So many are in the queue."""
+    """So many are in the line."""
     while len(await queued(client)) != count:
         await asyncio.sleep(0.002)
 

@@ -1,4 +1,4 @@
-"""The queue behind locks and elections, step by step on a store: no client, no socket, no time."""
+"""The line behind locks and elections, step by step on a store: no client, no socket, no time."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from kvstore.client.ops.txn import transaction_call
 from kvstore.client.steps import Ask, Change
 from kvstore.errors import EmptyKey, Overloaded, TooLarge
 from tests.harness.draws import draws
-from tests.kvstore.client.lock_contenders import NAME, TTL_SECONDS, Contender, Store
+from tests.kvstore.client.lock_contenders import NAME, TTL_SECONDS, Stepper, Store
 
 CONTENDERS = 100
 
 
-def queue(store: Store, count: int) -> list[Contender]:
+def queue(store: Store, count: int) -> list[Stepper]:
     """Contenders one behind the other, each as far as it gets."""
-    contenders = [Contender(store) for _ in range(count)]
+    contenders = [Stepper(store) for _ in range(count)]
     for contender in contenders:
         contender.go_as_far_as_it_can()
     return contenders
@@ -28,18 +28,18 @@ def queue(store: Store, count: int) -> list[Contender]:
 
 def test_the_first_holds_and_each_other_waits_for_the_one_right_before_it() -> None:
     first, second, third = queue(Store(), 3)
-    assert first.holds and first.place.key == NAME + b"/%x" % first.id
+    assert first.holds and first.contender.key == NAME + b"/%x" % first.id
     assert isinstance(second.step, Change) and isinstance(third.step, Change)
-    assert (second.step.key, third.step.key) == (first.place.key, second.place.key)
+    assert (second.step.key, third.step.key) == (first.contender.key, second.contender.key)
     assert not second.step.puts and not second.step.is_prefix
-    assert first.place.token < second.place.token < third.place.token
+    assert first.contender.token < second.contender.token < third.contender.token
 
 
 @pytest.mark.parametrize("seed", draws(range(5)))
 def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order(seed: int) -> None:
     rng = random.Random(seed)
     store = Store()
-    alive = {contender.id: contender for contender in (Contender(store) for _ in range(CONTENDERS))}
+    alive = {contender.id: contender for contender in (Stepper(store) for _ in range(CONTENDERS))}
     tokens: list[int] = []
     woken = 0
     while alive:
@@ -49,12 +49,12 @@ def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order
         assert len(holders) <= 1
         queued = store.keys()
         for one in alive.values():
-            if isinstance(one.step, Change) and one.place.key in queued and one.step.key in queued:
-                assert queued.index(one.step.key) == queued.index(one.place.key) - 1
+            if isinstance(one.step, Change) and one.contender.key in queued and one.step.key in queued:
+                assert queued.index(one.step.key) == queued.index(one.contender.key) - 1
         dead = rng.sample(sorted(alive), 1) if rng.random() < 0.3 else []  # wherever it is just then
         for holder in holders:
-            assert queued[0] == holder.place.key
-            tokens.append(holder.place.token)
+            assert queued[0] == holder.contender.key
+            tokens.append(holder.contender.token)
             dead.append(holder.id)
         for lease in set(dead):
             store.revoke(lease)
@@ -65,7 +65,7 @@ def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order
     assert woken < 6 * CONTENDERS, "an end wakes more than the next one"
 
 
-def test_a_waiter_reads_the_queue_again_only_if_its_predecessor_has_changed() -> None:
+def test_a_contender_reads_the_line_again_only_if_its_predecessor_has_changed() -> None:
     store = Store()
     first, second, third = queue(store, 3)
 
@@ -76,43 +76,43 @@ def test_a_waiter_reads_the_queue_again_only_if_its_predecessor_has_changed() ->
         return len(ranges)
 
     assert [ranges_of_next_look(), ranges_of_next_look()] == [0, 0]
-    assert third.step.key == second.place.key
+    assert third.step.key == second.contender.key
     store.revoke(second.id)
     assert [ranges_of_next_look(), ranges_of_next_look()] == [1, 0]
-    assert third.step.key == first.place.key
+    assert third.step.key == first.contender.key
     store.revoke(third.id)
     with pytest.raises(NotHeld):
         ranges_of_next_look()
 
 
-def test_a_waiter_that_is_woken_compares_nothing() -> None:
+def test_a_contender_that_is_woken_compares_nothing() -> None:
     """The comparison would fail, and a hand-over would pay for it."""
     store = Store()
     _, second = queue(store, 2)
-    plain = transaction_call(second.place._look(second.place._spans()))
+    plain = transaction_call(second.contender._look(second.contender._spans()))
     assert second.steps.send(True).call.body == plain.body != b""
 
 
 def test_an_end_between_the_look_and_the_watch_is_seen() -> None:
     store = Store()
     first, second = queue(store, 2)
-    late = Contender(store)
+    late = Stepper(store)
     late.go_on()
     late.go_on()  # it has looked, and watches from then on
     store.revoke(second.id)
-    assert isinstance(late.step, Change) and late.step.key == second.place.key
+    assert isinstance(late.step, Change) and late.step.key == second.contender.key
     late.go_as_far_as_it_can()
-    assert isinstance(late.step, Change) and late.step.key == first.place.key
+    assert isinstance(late.step, Change) and late.step.key == first.contender.key
 
 
 def test_one_before_it_that_comes_again_and_goes_again_is_behind_it() -> None:
     store = Store()
     first, second, third = queue(store, 3)
     for _ in range(2):
-        store.delete(second.place.key)
-        store.put(second.place.key)
+        store.delete(second.contender.key)
+        store.put(second.contender.key)
     third.go_as_far_as_it_can()
-    assert isinstance(third.step, Change) and third.step.key == first.place.key
+    assert isinstance(third.step, Change) and third.step.key == first.contender.key
     store.revoke(first.id)
     third.go_as_far_as_it_can()
     assert third.holds
@@ -129,7 +129,7 @@ def test_who_wakes_without_its_own_key_does_not_hold() -> None:
 
 def test_who_has_lost_its_lease_before_it_queues_up_is_told_that_it_holds_nothing() -> None:
     store = Store()
-    contender = Contender(store)
+    contender = Stepper(store)
     store.revoke(contender.id)
     with pytest.raises(NotHeld):
         contender.go_on()
@@ -138,8 +138,8 @@ def test_who_has_lost_its_lease_before_it_queues_up_is_told_that_it_holds_nothin
 def test_a_key_that_was_deleted_and_put_again_is_not_the_old_place() -> None:
     store = Store()
     first, second = queue(store, 2)
-    store.delete(second.place.key)
-    store.put(second.place.key)
+    store.delete(second.contender.key)
+    store.put(second.contender.key)
     store.revoke(first.id)
     with pytest.raises(NotHeld):
         second.go_as_far_as_it_can()
@@ -167,27 +167,27 @@ def test_who_stood_still_while_it_waited_asks_nobody_whether_it_has_a_place() ->
 
 def test_a_put_that_was_done_though_nobody_knew_is_found_again() -> None:
     store = Store()
-    contender = Contender(store)
+    contender = Stepper(store)
     assert isinstance(contender.step, Ask)
     lost = store.answer(contender.step)
     contender.go_as_far_as_it_can()
-    assert contender.holds and contender.place.token == lost.revision
-    assert store.keys() == [contender.place.key]
+    assert contender.holds and contender.contender.token == lost.revision
+    assert store.keys() == [contender.contender.key]
 
 
 def test_who_has_no_time_left_is_told_once_it_is_sure_that_another_holds() -> None:
     store = Store()
-    free = Contender(store, seconds_left=0.0)
+    free = Stepper(store, seconds_left=0.0)
     free.go_as_far_as_it_can()
     assert free.holds
     with pytest.raises(HeldByAnother, match=r"^/locks/report is held by another$"):
-        Contender(store, seconds_left=0.0).go_as_far_as_it_can()
+        Stepper(store, seconds_left=0.0).go_as_far_as_it_can()
 
 
 def test_an_answer_is_waited_for_while_the_place_may_last_and_no_longer_than_for_the_others() -> None:
     store = Store()
     queue(store, 1)
-    patient, hasty = Contender(store), Contender(store, seconds_left=1.0)
+    patient, hasty = Stepper(store), Stepper(store, seconds_left=1.0)
     assert isinstance(patient.step, Ask) and isinstance(hasty.step, Ask)
     assert (patient.step.timeout_seconds, hasty.step.timeout_seconds) == (TTL_SECONDS, 5.0)
     patient.go_as_far_as_it_can()
@@ -197,7 +197,7 @@ def test_an_answer_is_waited_for_while_the_place_may_last_and_no_longer_than_for
 def test_the_holder_looks_again_when_its_watch_can_tell_nothing() -> None:
     store = Store()
     [holder] = queue(store, 1)
-    steps = holder.place.keep()
+    steps = holder.contender.keep()
     watched = next(steps)
     store.put(b"/other")
     look = steps.send(False)
@@ -213,7 +213,7 @@ def test_the_holder_looks_again_when_its_watch_can_tell_nothing() -> None:
 
 def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_lasts() -> None:
     [holder] = queue(Store(), 1)
-    steps = holder.place.keep()
+    steps = holder.contender.keep()
     watched = next(steps)
     for _ in range(3):
         assert isinstance(steps.send(False), Ask)
@@ -226,19 +226,19 @@ def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_la
 def test_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
     store = Store()
     first, second = queue(store, 2)
-    key, token = first.place.key, first.place.token
+    key, token = first.contender.key, first.contender.token
     assert store.commit(line.proclamation(key, token, "new")).succeeded
     assert store.get(key) == b"new"
     store.delete(key)
     store.put(key, b"another's")
     assert not store.commit(line.proclamation(key, token, "late")).succeeded
-    assert store.get(key) == b"another's" and store.get(second.place.key) == b""
+    assert store.get(key) == b"another's" and store.get(second.contender.key) == b""
 
 
 def test_a_proclamation_leaves_the_lease() -> None:
     store = Store()
     [leader] = queue(store, 1)
-    store.commit(line.proclamation(leader.place.key, leader.place.token, "new"))
+    store.commit(line.proclamation(leader.contender.key, leader.contender.token, "new"))
     store.revoke(leader.id)
     assert store.keys() == []
 

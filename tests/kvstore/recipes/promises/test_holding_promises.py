@@ -119,7 +119,7 @@ def test_a_round_has_no_more_than_its_size_and_ends_before_the_next_begins(world
 
     async def take_part(client, size, wait_seconds):
         async with DoubleBarrier(client, "/it", size, wait_seconds=wait_seconds, **ttl(world)) as held:
-            rounds[number := held._place.round].append(size)
+            rounds[number := held._contender.round].append(size)
             with inside.block(held, number):
                 assert len(rounds[number]) <= size, "too many in one round"
                 assert len(set(inside.certain())) <= 1, "two rounds at a time"

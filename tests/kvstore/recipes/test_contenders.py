@@ -6,6 +6,7 @@ import sys
 import threading
 
 import pytest
+from tests.lab.contenders import WAITS, held_up, leases_of
 
 from kvstore.client import Client, NotHeld
 from kvstore.errors import AssentError, RequestRefused
@@ -13,7 +14,6 @@ from kvstore.recipes import DoubleBarrier, Jobs, Queue, RoundNotBegun, Schedule
 from kvstore.system.this_system import acquire
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
-from tests.lab.waiters import WAITS, held_up, leases_of
 
 
 @pytest.fixture
@@ -37,23 +37,23 @@ def outlast(cluster, other, seconds):
 
 
 @pytest.mark.full
-def test_waiters_of_all_kinds_keep_their_leases_through_an_outage(either, cluster, other):
-    waiters = []
+def test_contenders_of_all_kinds_keep_their_leases_through_an_outage(either, cluster, other):
+    contenders = []
     for kind in sorted(WAITS.keys() - {"barrier"}):
         ended = threading.Event()
         (rival := held_up(kind, other, f"/{kind}", ended.is_set)).__enter__()
         waiting = either.begin(WAITS[kind], client := either.client(), f"/{kind}", 2)
         waiting.add_done_callback(lambda _, ended=ended: ended.set())
-        waiters.append((rival, waiting, placed(client, other).id))
+        contenders.append((rival, waiting, placed(client, other).id))
     cluster.lead(None)
     outlast(cluster, other, 4.5)
-    for rival, waiting, lease in waiters:
+    for rival, waiting, lease in contenders:
         assert not waiting.done()
         rival.__exit__(None, None, None)
         assert other.get(waiting.result(WAIT_SECONDS).is_held().key).lease == lease
 
 
-def test_a_waiter_whose_lease_has_lapsed_renews_it_before_its_turn(either, other):
+def test_a_contender_whose_lease_has_lapsed_renews_it_before_its_turn(either, other):
     with held_up("lock", other, "/it"):
         waiting = either.begin(WAITS["lock"], client := either.client(), "/it", 600)
         placed(client, other).expires_at = float("-inf")
