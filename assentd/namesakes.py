@@ -77,7 +77,7 @@ def _is_assents(spec: ModuleSpec | None) -> bool:
 
 
 def _has_assent(folder: str) -> bool:
-    """Whether `folder` contains Assent, in any version: a clone may be on the path beside an installation."""
+    """Whether `folder` contains Assent, in any release: a clone may be on the path beside an installation."""
     return os.path.isdir(os.path.join(folder, "kvstore", "state_machine"))
 
 

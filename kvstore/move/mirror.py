@@ -22,7 +22,7 @@ from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kvstore.base.plural import counted
-from kvstore.client.ops.packing import batches_of
+from kvstore.client.ops.packing import pieces_of
 from kvstore.errors import AssentError
 from kvstore.move.comparison import Comparison, Row, Wanted
 from kvstore.state_machine.lease_commands import MAX_LEASE_KEYS
@@ -353,7 +353,7 @@ class KeyLost(Exception):
 
 def requests_of(items: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[list[Item]]:
     """Splits items into lists that fit into one request. A very large item is alone in its list."""
-    return batches_of(
+    return pieces_of(
         items, lambda item: size_of(item) + _OPERATION_BYTES, most_writes=BATCH_KEYS, most_bytes=BATCH_BYTES
     )
 

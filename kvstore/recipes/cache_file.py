@@ -123,7 +123,7 @@ class CacheFile:
         if head is None:
             raise ValueError("is damaged, or is not the file of a cache")
         if int(head[1]) != FORMAT_VERSION:
-            raise ValueError(f"has format {int(head[1])}, which this version of Assent does not know")
+            raise ValueError(f"has format {int(head[1])}, which this release of Assent does not know")
         if head[2] != _checksum(body):
             raise ValueError("is damaged")
         try:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from kvstore.client.ops import kv
-from kvstore.client.ops.packing import batches_of
+from kvstore.client.ops.packing import pieces_of
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
@@ -222,7 +222,7 @@ def _move(name: bytes, records: list[KeyValue], retried: Retried) -> Steps[list[
 
     queue = QueueNames(name)
     graves, known = QueueNames(queue.dead), []
-    for batch in batches_of(records, size_bytes, most_writes=PAGE_JOBS, most_bytes=MAX_JOB_BYTES):
+    for batch in pieces_of(records, size_bytes, most_writes=PAGE_JOBS, most_bytes=MAX_JOB_BYTES):
         ids = [_id_of(graves, each.key) for each in batch]
         moves = tuple(_move_of(queue, graves, *each) for each in zip(ids, batch, strict=True))
         reasons = [TOO_LARGE] * len(batch)

@@ -18,7 +18,7 @@ from kvstore.client.arguments import Seconds, check_function, wrong
 from kvstore.client.both import AnyClient, Commands, Run
 from kvstore.client.callbacks import await_later
 from kvstore.client.ops.call import Call
-from kvstore.client.ops.kv import raise_revision_call, status_call
+from kvstore.client.ops.kv import bump_revision_call, status_call
 from kvstore.client.results import NodeStatus
 from kvstore.client.steps import Steps
 from kvstore.errors import BadRequest, NotMember
@@ -165,7 +165,7 @@ class Cluster(Commands[AnyClient]):
 
         Raises TooLarge if the store has more than 20 000 keys.
         """
-        return self._ask_call(raise_revision_call(revision), timeout_seconds)
+        return self._ask_call(bump_revision_call(revision), timeout_seconds)
 
     @both.coroutine
     def clients(self, endpoint: str, *, timeout_seconds: Seconds | None = None) -> NodeClients:

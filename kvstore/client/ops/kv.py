@@ -131,7 +131,7 @@ def compact_call(revision: int) -> Call:
     return _revision_call(protocol.COMPACT, revision)
 
 
-def raise_revision_call(revision: int) -> Call:
+def bump_revision_call(revision: int) -> Call:
     return _revision_call(protocol.RAISE_REVISION, revision)
 
 

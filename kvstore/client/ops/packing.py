@@ -10,21 +10,21 @@ from kvstore.client.ops.txn import Operation
 Write = TypeVar("Write")
 
 
-def batches_of(
+def pieces_of(
     writes: Iterable[Write], size_of: Callable[[Write], int], *, most_writes: int, most_bytes: int
 ) -> Iterator[list[Write]]:
     """Splits writes into lists within both limits. A write beyond `most_bytes` gets a list of its own."""
-    batch: list[Write] = []
-    batch_bytes = 0
+    piece: list[Write] = []
+    piece_bytes = 0
     for write in writes:
         size_bytes = size_of(write)
-        if batch and (len(batch) == most_writes or batch_bytes + size_bytes > most_bytes):
-            yield batch
-            batch, batch_bytes = [], 0
-        batch.append(write)
-        batch_bytes += size_bytes
-    if batch:
-        yield batch
+        if piece and (len(piece) == most_writes or piece_bytes + size_bytes > most_bytes):
+            yield piece
+            piece, piece_bytes = [], 0
+        piece.append(write)
+        piece_bytes += size_bytes
+    if piece:
+        yield piece
 
 
 def in_groups(operations: Sequence[Operation], width: int) -> list[Operation]:

@@ -108,7 +108,7 @@ def _read_steps(body: bytes, consistency: Consistency, decode: Callable[[list[An
 
 
 def _fields(item: Any, *types: type) -> list[Any]:
-    """Returns the first fields of an array, if they have these types. Later versions may add others."""
+    """Returns the first fields of an array, if they have these types. Later releases may add others."""
     if type(item) is not list or tuple(map(type, item[: len(types)])) != types:
         raise MalformedFrame("a result about quotas, usage or owners has another shape")
     return item[: len(types)]

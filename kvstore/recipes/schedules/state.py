@@ -111,7 +111,7 @@ class JobState:
         try:
             found = json.loads(value)
             if found[MARK] != 1:
-                raise ValueError(f"it has format {found[MARK]!r}, which needs a later version")
+                raise ValueError(f"it has format {found[MARK]!r}, which needs a later release")
             return _load(
                 JobState,
                 found,

@@ -1,4 +1,4 @@
-"""Starts a cache in either either, and waits until it has caught up."""
+"""Starts a cache with either client, and waits until it has caught up."""
 
 from __future__ import annotations
 

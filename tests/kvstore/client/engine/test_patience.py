@@ -51,7 +51,7 @@ def test_a_node_that_was_late_to_greet_may_be_as_late_with_its_first_answer() ->
 
 
 def test_a_process_that_is_held_up_does_not_take_that_for_the_silence_of_a_node() -> None:
-    """Nor does it wait for ever, if each round of its loop takes as long."""
+    """Nor does it wait forever, if each round of its loop takes as long."""
     desk = Desk()
     desk.put(seconds=100.0)
     desk.flush()

@@ -306,7 +306,7 @@ def test_the_only_node_is_gone_for_a_while() -> None:
 
 
 def test_a_watch_whose_cluster_was_replaced_says_so_when_no_node_is_left() -> None:
-    """It was silent for ever, and its caller took that for peace."""
+    """It was silent forever, and its caller took that for peace."""
     desk = WatchDesk("ab")
     watch, whole = desk.established(), ClusterWatch()
     desk.watches.start(whole, desk.now)

@@ -87,7 +87,7 @@ def stuck_at(nodes: Nodes, stuck: str, written_bytes: int = 7) -> None:
     """This node is asked for a snapshot, and gets no further with it."""
 
     def fault(endpoint: str, request: SnapshotRequest) -> object:
-        assert len(nodes.asked) < 1000, "it waits for ever"
+        assert len(nodes.asked) < 1000, "it waits forever"
         if endpoint != stuck or not isinstance(request, Open):
             return None
         nodes.seconds += 0.5
@@ -99,7 +99,7 @@ def stuck_at(nodes: Nodes, stuck: str, written_bytes: int = 7) -> None:
 @pytest.mark.parametrize("written_bytes", [0, 7])
 def test_a_node_that_gets_no_further_with_its_snapshot_is_given_up(written_bytes: int) -> None:
     """A follower that was cut off never has all that it is to have; each of its answers was a reason to wait
-    for the next one, for ever."""
+    for the next one, forever."""
     nodes = Nodes()
     stuck_at(nodes, A, written_bytes)
     with pytest.raises(SnapshotBroken) as caught:
