@@ -31,8 +31,7 @@ from kvstore.recipes.time_limit import TimeLimit
 from kvstore.system.lease_clock import lease_now
 
 if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
+    pass
 
 OUTAGES: Final = Unreachable, RequestRefused
 _AGAIN_SECONDS: Final = 0.2
@@ -202,7 +201,7 @@ class Run(Held[AnyClient]):
             yield from self._record_if_ended()
 
     def _check_entry(self, *, is_async: bool) -> None:
-        """Raises NotHeld if the run is over."""
+        """Also raises NotHeld if the run is over."""
         self._check_block(is_async=is_async)
         if not self.remaining():
             raise NotHeld(self.key)
@@ -210,15 +209,6 @@ class Run(Held[AnyClient]):
     def _abandon(self) -> None:
         self._limit.cancel()
         super()._abandon()
-
-    def __enter__(self: Run[Client]) -> Run[Client]:
-        try:
-            self._check_entry(is_async=False)
-            self._held.__enter__()
-        except BaseException:
-            self._held._abandon_entry()
-            raise
-        return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
         """Raises NotHeld if the run counts as dead."""
@@ -231,15 +221,6 @@ class Run(Held[AnyClient]):
         except BaseException:
             self._abandon()
             raise
-
-    async def __aenter__(self: Run[AsyncClient]) -> Run[AsyncClient]:
-        try:
-            self._check_entry(is_async=True)
-            await self._held.__aenter__()
-        except BaseException:
-            self._held._abandon_entry()
-            raise
-        return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: object
