@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
 from functools import partial
 from itertools import count
@@ -35,10 +36,12 @@ class Interrupter:
 
     def __enter__(self):
         self.has_raised, self._block = False, sys._getframe(1)
+        gc.disable()  # or the interrupt may hit a generator of an earlier block, as that is collected
         sys.setprofile(self._on_event)
 
     def __exit__(self, kind, *_):
         sys.setprofile(None)
+        gc.enable()
         return kind is Interrupt
 
     def _on_event(self, frame, event, _):
