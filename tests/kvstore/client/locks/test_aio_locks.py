@@ -40,7 +40,7 @@ def play(cluster: FakeCluster, scenario: Scenario) -> None:
     asyncio.run(run())
 
 
-async def queued(client: AsyncClient) -> list[bytes]:
+async def in_line(client: AsyncClient) -> list[bytes]:
     return [item.key for item in (await client.prefix("/lock/", sort_by="create")).items]
 
 
@@ -50,9 +50,9 @@ def test_nested_blocks_release_the_lock_at_the_end_of_the_outermost(cluster: Fak
         for _ in range(2):
             async with lock:
                 async with lock:
-                    assert await queued(client) == [lock.key]
-                assert await queued(client) == [lock.key] and lock.remaining() > 0.0
-            assert await queued(client) == []
+                    assert await in_line(client) == [lock.key]
+                assert await in_line(client) == [lock.key] and lock.remaining() > 0.0
+            assert await in_line(client) == []
         with pytest.raises(NotHeld):
             async with lock, lock:
                 await other.delete(lock.key)
@@ -82,7 +82,7 @@ def test_tasks_that_share_a_lock_exclude_each_other(cluster: FakeCluster) -> Non
                     await lock.__aenter__()
                 inside += 1
                 for _ in range(random.randrange(4)):
-                    assert (inside, (await queued(client))[0]) == (1, lock.key)
+                    assert (inside, (await in_line(client))[0]) == (1, lock.key)
                 inside -= 1
                 if how % 2:
                     await lock.release()
@@ -106,14 +106,14 @@ async def is_granted(client: AsyncClient) -> None:
 
 async def comes_to(client: AsyncClient, count: int) -> None:
     """So many are in the line."""
-    while len(await queued(client)) != count:
+    while len(await in_line(client)) != count:
         await asyncio.sleep(0.002)
 
 
 def test_a_lock_from_with_to_its_end(cluster: FakeCluster) -> None:
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         async with client.lock("/lock/", ttl_seconds=60) as lock:
-            assert await queued(client) == [lock.key] and 50.0 < lock.remaining() <= 60.0
+            assert await in_line(client) == [lock.key] and 50.0 < lock.remaining() <= 60.0
             assert (await client.txn().when(lock.is_held()).then(Operation.put("/a", "1")).commit()).succeeded
             with pytest.raises(HeldByAnother):
                 await other.lock(b"/lock", wait_seconds=0.05).acquire()
@@ -136,7 +136,7 @@ def test_a_lock_from_with_to_its_end(cluster: FakeCluster) -> None:
             client.lock("")
         async with client.lock("/lock") as lock:
             await lock.release()
-        assert await queued(client) == [] == (await client.leases()).ids
+        assert await in_line(client) == [] == (await client.leases()).ids
 
     play(cluster, scenario)
 
@@ -150,14 +150,14 @@ def test_who_is_cancelled_while_it_waits_leaves_nothing(cluster: FakeCluster) ->
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
-            assert await queued(client) == [lock.key] and len((await client.leases()).ids) == 1
+            assert await in_line(client) == [lock.key] and len((await client.leases()).ids) == 1
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.05), other.lock("/lock"):
                     pass
             await other.put("/later", "than a grant that is still on its way")
             while len((await client.leases()).ids) != 1:
                 await asyncio.sleep(0.002)
-            assert await queued(client) == [lock.key]
+            assert await in_line(client) == [lock.key]
 
     play(cluster, scenario)
 
@@ -186,7 +186,7 @@ def test_who_waits_leaves_its_place_when_its_client_is_closed(cluster: FakeClust
             await comes_to(client, 2)
             await is_granted(other)
             await other.close()
-            assert await queued(client) == [lock.key] and len((await client.leases()).ids) == 1
+            assert await in_line(client) == [lock.key] and len((await client.leases()).ids) == 1
             with pytest.raises((errors.ClientClosed, NotHeld)):
                 await waiting
 
@@ -198,7 +198,7 @@ def test_a_lock_is_given_back_though_the_session_has_expired(cluster: FakeCluste
         lock = await client.lock("/lock", ttl_seconds=600).acquire()
         cluster.expire_session(cluster.nodes["n1"].writes()[-1][0])
         await lock.release()
-        assert await queued(other) == [] == (await other.leases()).ids
+        assert await in_line(other) == [] == (await other.leases()).ids
 
     play(cluster, scenario)
 
@@ -296,7 +296,7 @@ def test_a_body_that_is_cancelled_from_outside_stays_cancelled_though_its_lock_i
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
-            assert await queued(client) == []
+            assert await in_line(client) == []
 
     play(cluster, scenario)
 
@@ -318,7 +318,7 @@ def test_an_error_of_the_body_is_not_hidden(cluster: FakeCluster) -> None:
                 with suppress(asyncio.CancelledError):
                     await other.delete(lock.key)
                     await asyncio.sleep(WAIT_SECONDS)
-        assert await queued(client) == []
+        assert await in_line(client) == []
 
     play(cluster, scenario)
 
@@ -370,7 +370,7 @@ def test_a_hundred_contenders_of_whom_many_die_hold_it_one_at_a_time(cluster: Fa
         kinds = {type(outcome) for outcome in outcomes}
         assert kinds <= {type(None), asyncio.CancelledError, NotHeld}
         assert tokens == sorted(set(tokens)) and len(tokens) >= CONTENDERS - DEATHS
-        assert await queued(client) == []
+        assert await in_line(client) == []
 
     play(cluster, scenario)
 

@@ -18,7 +18,7 @@ from tests.kvstore.client.lock_contenders import NAME, TTL_SECONDS, Stepper, Sto
 CONTENDERS = 100
 
 
-def queue(store: Store, count: int) -> list[Stepper]:
+def line_up(store: Store, count: int) -> list[Stepper]:
     """Contenders one behind the other, each as far as it gets."""
     contenders = [Stepper(store) for _ in range(count)]
     for contender in contenders:
@@ -27,7 +27,7 @@ def queue(store: Store, count: int) -> list[Stepper]:
 
 
 def test_the_first_holds_and_each_other_waits_for_the_one_right_before_it() -> None:
-    first, second, third = queue(Store(), 3)
+    first, second, third = line_up(Store(), 3)
     assert first.holds and first.contender.key == NAME + b"/%x" % first.id
     assert isinstance(second.step, Change) and isinstance(third.step, Change)
     assert (second.step.key, third.step.key) == (first.contender.key, second.contender.key)
@@ -47,13 +47,13 @@ def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order
         woken += len(moving)
         holders = [one for one in alive.values() if one.holds]
         assert len(holders) <= 1
-        queued = store.keys()
+        in_line = store.keys()
         for one in alive.values():
-            if isinstance(one.step, Change) and one.contender.key in queued and one.step.key in queued:
-                assert queued.index(one.step.key) == queued.index(one.contender.key) - 1
+            if isinstance(one.step, Change) and one.contender.key in in_line and one.step.key in in_line:
+                assert in_line.index(one.step.key) == in_line.index(one.contender.key) - 1
         dead = rng.sample(sorted(alive), 1) if rng.random() < 0.3 else []  # wherever it is just then
         for holder in holders:
-            assert queued[0] == holder.contender.key
+            assert in_line[0] == holder.contender.key
             tokens.append(holder.contender.token)
             dead.append(holder.id)
         for lease in set(dead):
@@ -67,7 +67,7 @@ def test_a_hundred_contenders_of_whom_many_die_hold_it_one_by_one_in_their_order
 
 def test_a_contender_reads_the_line_again_only_if_its_predecessor_has_changed() -> None:
     store = Store()
-    first, second, third = queue(store, 3)
+    first, second, third = line_up(store, 3)
 
     def ranges_of_next_look() -> int:
         third.step = third.steps.send(False)  # its wait is over, and nothing has come
@@ -88,14 +88,14 @@ def test_a_contender_reads_the_line_again_only_if_its_predecessor_has_changed() 
 def test_a_contender_that_is_woken_compares_nothing() -> None:
     """The comparison would fail, and a hand-over would pay for it."""
     store = Store()
-    _, second = queue(store, 2)
+    _, second = line_up(store, 2)
     plain = transaction_call(second.contender._look(second.contender._spans()))
     assert second.steps.send(True).call.body == plain.body != b""
 
 
 def test_an_end_between_the_look_and_the_watch_is_seen() -> None:
     store = Store()
-    first, second = queue(store, 2)
+    first, second = line_up(store, 2)
     late = Stepper(store)
     late.go_on()
     late.go_on()  # it has looked, and watches from then on
@@ -107,7 +107,7 @@ def test_an_end_between_the_look_and_the_watch_is_seen() -> None:
 
 def test_one_before_it_that_comes_again_and_goes_again_is_behind_it() -> None:
     store = Store()
-    first, second, third = queue(store, 3)
+    first, second, third = line_up(store, 3)
     for _ in range(2):
         store.delete(second.contender.key)
         store.put(second.contender.key)
@@ -120,14 +120,14 @@ def test_one_before_it_that_comes_again_and_goes_again_is_behind_it() -> None:
 
 def test_who_wakes_without_its_own_key_does_not_hold() -> None:
     store = Store()
-    first, second = queue(store, 2)
+    first, second = line_up(store, 2)
     store.revoke(second.id)
     store.revoke(first.id)
     with pytest.raises(NotHeld, match=f"{second.id:x} is not held"):
         second.go_as_far_as_it_can()
 
 
-def test_who_has_lost_its_lease_before_it_queues_up_is_told_that_it_holds_nothing() -> None:
+def test_who_has_lost_its_lease_before_it_joins_the_line_is_told_that_it_holds_nothing() -> None:
     store = Store()
     contender = Stepper(store)
     store.revoke(contender.id)
@@ -137,7 +137,7 @@ def test_who_has_lost_its_lease_before_it_queues_up_is_told_that_it_holds_nothin
 
 def test_a_key_that_was_deleted_and_put_again_is_not_the_old_place() -> None:
     store = Store()
-    first, second = queue(store, 2)
+    first, second = line_up(store, 2)
     store.delete(second.contender.key)
     store.put(second.contender.key)
     store.revoke(first.id)
@@ -148,7 +148,7 @@ def test_a_key_that_was_deleted_and_put_again_is_not_the_old_place() -> None:
 def test_the_lowest_key_is_no_lock_once_the_lease_may_be_over() -> None:
     """Its process was stopped between the answer and the look at it: the key may be gone since."""
     store = Store()
-    first, second = queue(store, 2)
+    first, second = line_up(store, 2)
     store.revoke(first.id)
     assert second.go_on()
     second.seconds = 0.0
@@ -158,7 +158,7 @@ def test_the_lowest_key_is_no_lock_once_the_lease_may_be_over() -> None:
 
 def test_who_stood_still_while_it_waited_asks_nobody_whether_it_has_a_place() -> None:
     store = Store()
-    first, second = queue(store, 2)
+    first, second = line_up(store, 2)
     store.revoke(first.id)
     second.seconds = 0.0
     with pytest.raises(NotHeld):
@@ -186,7 +186,7 @@ def test_who_has_no_time_left_is_told_once_it_is_sure_that_another_holds() -> No
 
 def test_an_answer_is_waited_for_while_the_place_may_last_and_no_longer_than_for_the_others() -> None:
     store = Store()
-    queue(store, 1)
+    line_up(store, 1)
     patient, hasty = Stepper(store), Stepper(store, seconds_left=1.0)
     assert isinstance(patient.step, Ask) and isinstance(hasty.step, Ask)
     assert (patient.step.timeout_seconds, hasty.step.timeout_seconds) == (TTL_SECONDS, 5.0)
@@ -196,7 +196,7 @@ def test_an_answer_is_waited_for_while_the_place_may_last_and_no_longer_than_for
 
 def test_the_holder_looks_again_when_its_watch_can_tell_nothing() -> None:
     store = Store()
-    [holder] = queue(store, 1)
+    [holder] = line_up(store, 1)
     steps = holder.contender.keep()
     watched = next(steps)
     store.put(b"/other")
@@ -212,7 +212,7 @@ def test_the_holder_looks_again_when_its_watch_can_tell_nothing() -> None:
 
 
 def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_lasts() -> None:
-    [holder] = queue(Store(), 1)
+    [holder] = line_up(Store(), 1)
     steps = holder.contender.keep()
     watched = next(steps)
     for _ in range(3):
@@ -225,7 +225,7 @@ def test_a_holder_whose_client_is_too_busy_to_look_holds_as_long_as_its_lease_la
 
 def test_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
     store = Store()
-    first, second = queue(store, 2)
+    first, second = line_up(store, 2)
     key, token = first.contender.key, first.contender.token
     assert store.commit(line.proclamation(key, token, "new")).succeeded
     assert store.get(key) == b"new"
@@ -237,7 +237,7 @@ def test_a_proclamation_of_one_who_leads_no_more_changes_nothing() -> None:
 
 def test_a_proclamation_leaves_the_lease() -> None:
     store = Store()
-    [leader] = queue(store, 1)
+    [leader] = line_up(store, 1)
     store.commit(line.proclamation(leader.contender.key, leader.contender.token, "new"))
     store.revoke(leader.id)
     assert store.keys() == []
