@@ -110,7 +110,7 @@ class BaseClient(Methods[AnyClient]):
     def _prepare_for_listener(self) -> None:
         """Sees to it that somebody notices a new state while no call is running. An event loop does."""
 
-    def _timeout(self, timeout_seconds: Seconds | None) -> Seconds:
+    def _timeout_or_default(self, timeout_seconds: Seconds | None) -> Seconds:
         return self._timeout_seconds if timeout_seconds is None else timeout_seconds
 
     def __repr__(self) -> str:
@@ -226,7 +226,9 @@ class BaseClient(Methods[AnyClient]):
         what has changed since its last event. `on_event` is called with each event, as `on_batch` of watch().
         """
         check_function("on_event", on_event, may_be_awaited=self._is_awaited)
-        watch: on_demand.BlockingClusterWatch = self._follow_cluster(self._timeout(timeout_seconds), on_event)
+        watch: on_demand.BlockingClusterWatch = self._follow_cluster(
+            self._timeout_or_default(timeout_seconds), on_event
+        )
         return watch
 
     # -- leases, locks and elections -------------------------------------------------------------------
@@ -311,17 +313,17 @@ class BaseClient(Methods[AnyClient]):
     @property
     def users(self) -> on_demand.Users[AnyClient]:
         """The commands for users, their rights and their keys."""
-        return on_demand.Users(self._run)
+        return on_demand.Users(self._lowlevel_run)
 
     @property
     def history(self) -> on_demand.History[AnyClient]:
         """Who changed what and when, the keys as they were, and undo."""
-        return on_demand.History(self._run, self._bare)
+        return on_demand.History(self._lowlevel_run, self._bare)
 
     @property
     def quotas(self) -> on_demand.Quotas[AnyClient]:
         """The commands that limit how much a path may hold."""
-        return on_demand.Quotas(self._run)
+        return on_demand.Quotas(self._lowlevel_run)
 
     @property
     def cluster(self) -> on_demand.Cluster[AnyClient]:
@@ -329,7 +331,7 @@ class BaseClient(Methods[AnyClient]):
         from kvstore.client.ops.cluster import AsyncCluster, Cluster
 
         make: Any = AsyncCluster if self._is_awaited else Cluster
-        cluster: Cluster[AnyClient] = make(self._ask, self._run, self._engine.core.links.configured)
+        cluster: Cluster[AnyClient] = make(self._ask, self._lowlevel_run, self._engine.core.links.configured)
         return cluster
 
     # -- this client -----------------------------------------------------------------------------------

@@ -95,7 +95,7 @@ class AsyncClient(AsyncRequester):
 
         The function must await its reads, and may await its writes. See Client.atomically().
         """
-        attempts = Attempts(function, self._timeout(timeout_seconds))
+        attempts = Attempts(function, self._timeout_or_default(timeout_seconds))
         written: asyncio.Future[None] = self._running_loop().create_future()
         written.set_result(None)
         while True:
@@ -136,7 +136,7 @@ class AsyncClient(AsyncRequester):
         check_function("on_batch", on_batch)
         check_function("on_end", on_end)
         make = AsyncStampedWatch if watch.wants_stamps else AsyncWatch
-        following = make(self, watch, self._timeout(timeout_seconds), on_batch, on_end)
+        following = make(self, watch, self._timeout_or_default(timeout_seconds), on_batch, on_end)
         if bare:
             following._check = lambda: self.lowlevel.run(check(bare), timeout_seconds)
         return following

@@ -103,7 +103,7 @@ class Client(Requester):
         """
         from kvstore.client.ops.atomic import Attempt, Attempts
 
-        attempts = Attempts(function, self._timeout(timeout_seconds))
+        attempts = Attempts(function, self._timeout_or_default(timeout_seconds))
         while True:
             attempt: Attempt[Client] = Attempt(self.lowlevel.run, timeout_seconds, None)
             try:
@@ -145,7 +145,7 @@ class Client(Requester):
         check_function("on_batch", on_batch, may_be_awaited=False)
         check_function("on_end", on_end, may_be_awaited=False)
         following = (StampedWatch if watch.wants_stamps else BlockingWatch)(self._usable(), watch)
-        following._establish(self._timeout(timeout_seconds))
+        following._establish(self._timeout_or_default(timeout_seconds))
         if on_batch is not None:
             following._call_back(on_batch, on_end)
         return following
