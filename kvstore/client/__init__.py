@@ -12,7 +12,7 @@ Their methods return the other classes here. Each error of Assent is an `AssentE
 # The client may know the protocol, ZeroMQ and backup files, but nothing of a node's internals. The one
 # exception is `ops/snapshot.py`, which knows the snapshot formats in order to check what it receives.
 #
-# `blocking/` and `aio/` hold the two clients, and the files beside them hold the code that both share. Begin
+# `blocking/` and `aio/` hold the two clients, and `common/` their bases. Both share all the rest. Begin
 # with `ops/methods.py` for a method, or with `engine/core.py` for what happens to a request.
 #
 # Apart from errors and the common results, each name is imported when it is first used, so that a program

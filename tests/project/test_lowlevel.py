@@ -12,7 +12,7 @@ from tests.project.tree import python_files, source
 
 CLIENT = Path("kvstore/client")
 PARTS = [CLIENT / folder / name for folder in ("blocking", "aio") for name in ("client.py", "requester.py")]
-PARTS += [CLIENT / "base.py", CLIENT / "ops/methods.py"]
+PARTS += [CLIENT / "common/client.py", CLIENT / "ops/methods.py"]
 # These have private members of their own with the same names.
 NO_CLIENTS = ("self", "super()", "recipe", "registration")
 

@@ -1,6 +1,6 @@
 """`AsyncClient`: the client for asyncio. Here is what it awaits in its own way.
 
-The methods that it shares with `Client` are in `ops/methods.py` and `client/base.py`. How a call is sent and
+The methods that it shares with `Client` are in `ops/methods.py` and `common/client.py`. How a call is sent and
 its answer received is in `requester.py`.
 """
 
@@ -19,7 +19,7 @@ from kvstore.client.aio.lowlevel import AsyncLowLevel
 from kvstore.client.aio.requester import AsyncRequester
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncStampedWatch, AsyncWatch
 from kvstore.client.arguments import Seconds, check_function
-from kvstore.client.base import CLOSE_SECONDS, STATUS_ALL_SECONDS, OnBatch, OnEnd
+from kvstore.client.common.client import CLOSE_SECONDS, STATUS_ALL_SECONDS, OnBatch, OnEnd
 from kvstore.client.engine.watches import Watch
 from kvstore.client.fork import notice_fork
 from kvstore.client.ops import kv, tree

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from kvstore.client.arguments import Seconds
-from kvstore.client.lowlevel import BaseLowLevel
+from kvstore.client.common.lowlevel import BaseLowLevel
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded

@@ -1,6 +1,6 @@
 """`Client`: the blocking client. Here is what blocks in its own way.
 
-The methods that it shares with `AsyncClient` are in `ops/methods.py` and `client/base.py`. How a call is sent
+The methods that it shares with `AsyncClient` are in `ops/methods.py` and `common/client.py`. How a call is sent
 and its answer awaited is in `requester.py`.
 """
 
@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias
 from kvstore import client as on_demand
 from kvstore import errors
 from kvstore.client.arguments import Seconds, check_function
-from kvstore.client.base import CLOSE_SECONDS, STATUS_ALL_SECONDS, OnBatch, OnEnd
 from kvstore.client.blocking.lowlevel import LowLevel
 from kvstore.client.blocking.requester import Requester
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch, StampedWatch
+from kvstore.client.common.client import CLOSE_SECONDS, STATUS_ALL_SECONDS, OnBatch, OnEnd
 from kvstore.client.engine.watches import Watch
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls

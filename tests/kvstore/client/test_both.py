@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from kvstore import client as library
-from kvstore.client.base import BaseClient
+from kvstore.client.common.client import BaseClient
 from kvstore.client.ops.cluster import AsyncCluster
 from kvstore.recipes import Counter
 

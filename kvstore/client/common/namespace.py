@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kvstore.client.base import BaseClient
 from kvstore.client.both import AnyClient
+from kvstore.client.common.client import BaseClient
 from kvstore.client.ops.namespace import Part, copy_under
 from kvstore.client.ops.paths import bare_name
 
