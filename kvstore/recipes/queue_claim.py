@@ -1,4 +1,4 @@
-"""A worker's place among those that wait for a job, and then its claim on a job.
+"""A worker that waits in line for a job, and then its claim on that job.
 
 May know: the line of the client's locks, and steps. A worker that waits has the key `<name>/takers/<lease>`.
 The node keeps its request until there are as many free jobs as workers up to it, so a new job wakes one.
@@ -13,8 +13,7 @@ from typing import Final
 
 from kvstore.base.codes import FINISH, TAKE
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.locks.queue import KeptLease
-from kvstore.client.locks.turn import Turn
+from kvstore.client.locks.line import KeptLease, Turn
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.recipes import decided, recipe_call
 from kvstore.client.ops.txn import Compare, Operation

@@ -14,9 +14,10 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvstore.client import both
+from kvstore.client.both import AnyClient
 from kvstore.client.errors import HeldByAnother, NotHeld
-from kvstore.client.faces import Face, both_faces
-from kvstore.client.locks.queue import KeptLease, Place
+from kvstore.client.locks.line import Contender, KeptLease
 from kvstore.client.logger import client_log
 from kvstore.client.ops.txn import Operation, Tree, transaction_call
 from kvstore.client.steps import Ask, Sleep, Steps
@@ -30,8 +31,7 @@ from kvstore.recipes.time_limit import TimeLimit
 from kvstore.system.lease_clock import lease_now
 
 if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
+    pass
 
 OUTAGES: Final = Unreachable, RequestRefused
 _AGAIN_SECONDS: Final = 0.2
@@ -50,7 +50,7 @@ def is_failure(error: BaseException) -> bool:
     return isinstance(error, Exception)
 
 
-class Run(Held[Face]):
+class Run(Held[AnyClient]):
     """A due time that one worker has claimed: `with run`, or finish().
 
     `due` is the due time in UTC, and `attempt` counts from 1. `is_manual` tells that somebody asked for this
@@ -61,9 +61,9 @@ class Run(Held[Face]):
     `why_ended` then says why: for an operator's end, only once the run is finished or given up.
     """
 
-    def __init__(self, client: Face, path: bytes, held: Any, max_seconds: float = math.inf) -> None:
+    def __init__(self, client: AnyClient, path: bytes, held: Any, max_seconds: float = math.inf) -> None:
         super().__init__(client, path, held)
-        self._entry: Entry = held._place.entry
+        self._entry: Entry = held._contender.entry
         self._began_at = lease_now()
         self._is_over = False  # finished, or given up
         self._is_interrupted = False  # its block has ended without an outcome
@@ -88,7 +88,7 @@ class Run(Held[Face]):
             return
         self.why_ended = f"ended at its limit of {self._limit.seconds:g} s"
         client_log().error("event=run_too_long job=%r due=%s", self.name, self.due.isoformat())
-        self._held._tenure.lose(self.why_ended)  # first, because the cluster may be out of reach
+        self._held._shared_hold.lose(self.why_ended)  # first, because the cluster may be out of reach
         now_ms = self._entry.started_ms + self._duration_ms()
         with suppress(AssentError, ValueError):  # the claim expires then, and the run counts as dead
             yield from end_runs(self._client, self._name, {self._entry.lease}, self.why_ended, now_ms)
@@ -96,7 +96,7 @@ class Run(Held[Face]):
     def _stray_seconds(self) -> float:
         """Returns how long its worker still waits for a run that has lost its claim in an outage. 0 for any
         other run."""
-        if self._is_over or self.why_ended or self._held.remaining() or self._held._tenure.is_taken_away:
+        if self._is_over or self.why_ended or self._held.remaining() or self._held._shared_hold.is_taken_away:
             return 0.0
         return 0.0 if self._is_interrupted else max(0.0, self._limit.left())
 
@@ -112,7 +112,7 @@ class Run(Held[Face]):
     def _duration_ms(self) -> int:
         return round((lease_now() - self._began_at) * 1000)
 
-    @both_faces
+    @both.steps
     def finish(self, error: str = "") -> Steps[None]:
         """Records the outcome "ok", or "failed" with an `error`. Raises NotHeld if the run counts as dead."""
         try:
@@ -120,7 +120,7 @@ class Run(Held[Face]):
         finally:
             yield from self._release()
 
-    @both_faces
+    @both.steps
     def give_up(self) -> Steps[None]:
         """Ends the run as if its worker had died. The rule `died` decides whether it is repeated. A run that
         was ended has failed instead."""
@@ -201,7 +201,7 @@ class Run(Held[Face]):
             yield from self._record_if_ended()
 
     def _check_entry(self, *, is_async: bool) -> None:
-        """Raises NotHeld if the run is over."""
+        """Also raises NotHeld if the run is over."""
         self._check_block(is_async=is_async)
         if not self.remaining():
             raise NotHeld(self.key)
@@ -209,15 +209,6 @@ class Run(Held[Face]):
     def _abandon(self) -> None:
         self._limit.cancel()
         super()._abandon()
-
-    def __enter__(self: Run[Client]) -> Run[Client]:
-        try:
-            self._check_entry(is_async=False)
-            self._held.__enter__()
-        except BaseException:
-            self._held._abandon_entry()
-            raise
-        return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
         """Raises NotHeld if the run counts as dead."""
@@ -230,15 +221,6 @@ class Run(Held[Face]):
         except BaseException:
             self._abandon()
             raise
-
-    async def __aenter__(self: Run[AsyncClient]) -> Run[AsyncClient]:
-        try:
-            self._check_entry(is_async=True)
-            await self._held.__aenter__()
-        except BaseException:
-            self._held._abandon_entry()
-            raise
-        return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: object
@@ -282,8 +264,8 @@ def claim(
         raise
 
 
-class _Claim(Place):
-    """The key of a run. Nobody queues for it."""
+class _Claim(Contender):
+    """The key of a run. Nobody waits for it."""
 
     is_in_line = False
     is_patient = False

@@ -6,14 +6,14 @@ import asyncio
 from contextlib import ExitStack, nullcontext, suppress
 
 import pytest
+from tests.lab.contenders import LONG_TTL, WAITS, end_turn, held_up
 
 from kvstore.client import AsyncClient, Client, NotHeld
 from kvstore.client.locks.waits import OuterHolds
 from kvstore.recipes import Barrier, DoubleBarrier, Jobs, Queue, RateLimit, Schedule, Semaphore
 from kvstore.recipes.queue_claim import Claim
 from tests.harness.waiting import wait_for
-from tests.kvstore.recipes.faces import WAIT_SECONDS, in_thread
-from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up
+from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 
 
 @pytest.fixture
@@ -24,9 +24,9 @@ def client(cluster):
 
 def lapse(held):
     """Does to a hold what an outage does."""
-    tenure = getattr(held, "_held", held)._tenure
-    tenure._held.expires_at = float("-inf")
-    tenure.lose("it was not renewed in time")
+    shared = getattr(held, "_held", held)._shared_hold
+    shared._held.expires_at = float("-inf")
+    shared.lose("it was not renewed in time")
 
 
 def error_of_wait(client, kind, block, lose=lapse):

@@ -1,7 +1,8 @@
-"""The queue for a lock or an election: a contender's place in it, and what it waits for.
+"""The line for a lock or an election: a contender, and its two ways to wait.
 
-May know: transactions, results and the lease of a place; no socket, thread, clock or event loop. A generator
-yields the steps one by one, and is sent their outcomes. The blocking or the asyncio client runs the steps.
+May know: transactions, results and the lease of a contender; no socket, thread, clock or event loop. A
+generator yields the steps one by one, and is sent their outcomes. The blocking or the asyncio client runs the
+steps.
 
 A contender's key is `<name>/<its lease in hexadecimal digits>`. The contender whose key has the lowest
 create_revision holds the lock, and that number is its token. So each later holder has a higher token.
@@ -18,27 +19,33 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias
 
+from kvstore import protocol
+from kvstore.base.codes import WAIT
 from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.engine.timeouts import MAX_LAG_SECONDS
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import Span, contends, find_all
+from kvstore.client.locks.contenders import contender_key as contender_key
 from kvstore.client.locks.contenders import lock_of as lock_of
-from kvstore.client.locks.contenders import place_key as place_key
 from kvstore.client.ops import kv
-from kvstore.client.ops.call import Call
+from kvstore.client.ops.call import Call, OldTurn, read_call
 from kvstore.client.ops.txn import Compare, Operation, Tree, TxnResult, transaction_call
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
-from kvstore.client.steps import FOREVER, Ask, Change, Finish, Steps
+from kvstore.client.steps import AGAIN_SECONDS, FOREVER, Ask, Change, Finish, Sleep, Steps
 from kvstore.errors import AssentError, Compacted, EmptyKey, LeaseNotFound, Overloaded, TooLarge
 from kvstore.protocol.key_paths import below
+from kvstore.protocol.locks import FOLDERS, GONE, HELD, MAX_WAIT_MS, WAITING, turn_body
 
 _LONGEST_LEASE: Final = b"f" * 16
-_MAX_COMPARED: Final = 16  # contenders that a waiter remembers; with more, each look reads the queue
-_LAPSED_SECONDS: Final = 1.0  # between two looks of a waiter whose lease has yet to be renewed
+_MAX_COMPARED: Final = 16  # earlier contenders that one remembers; with more, each look reads the line
+_LAPSED_SECONDS: Final = 1.0  # between two looks of a contender whose lease has yet to be renewed
+_LONGEST_SECONDS: Final = MAX_WAIT_MS / 1000
+_CANNOT_WAIT: Final = Overloaded, TooLarge, OldTurn
 
 
 class KeptLease(Protocol):
-    """What a place needs of a Lease or an AsyncLease."""
+    """What a contender needs of a Lease or an AsyncLease."""
 
     @property
     def id(self) -> int: ...
@@ -55,26 +62,26 @@ def checked_name(name: str | bytes) -> bytes:
     return encoded
 
 
-PlaceMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Place]"
-"""Makes a place from a name, a value, a lease and the client's timeout."""
+ContenderMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Contender]"
+"""Makes a contender from a name, a value, a lease and the client's timeout."""
 
 
-class Place:
-    """A contender's place in the queue. Owned by its lock or leadership."""
+class Contender:
+    """A contender in the line, which waits by watches. Owned by its lock or leadership."""
 
     is_in_line = True  # it begins with join()
     is_patient = True  # it waits for others, and an outage does not end that
-    is_counted = False  # a place that its client has given up would pass for a companion
+    is_counted = False  # a contender that its client has given up would pass for a companion
     is_ending = False  # its holder has asked the cluster to end it and its lease, so that is no loss
     has_ended = False  # and the cluster has done so
     is_exclusive = True  # another contender of its kind has to wait for it
-    _most = 1  # how many of the contenders before it the place has to see
+    _most = 1  # how many of the earlier contenders it has to see
 
     def __init__(
         self, name: bytes, value: bytes, lease: KeptLease, timeout_seconds: float, rivals: bytes = b""
     ) -> None:
         """Waits for the earlier contenders for `rivals`, by default those for the same name."""
-        self.key = place_key(name, lease.id)
+        self.key = contender_key(name, lease.id)
         self.token = 0  # until the key exists
         self.former: KeyValue | None = None  # its key, if that existed before the contender joined
         self._rivals = rivals or name
@@ -99,9 +106,9 @@ class Place:
         self._lease, self._begun = lease, begun
 
     def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
-        """Joins the queue, and ends when no other contender is before this one.
+        """Joins the line, and ends when no other contender is before this one.
 
-        Raises HeldByAnother when no seconds are left, and NotHeld if the place was lost.
+        Raises HeldByAnother when no seconds are left, and NotHeld if its key was lost.
         """
         yield from self.join(seconds_left)
         yield from self._wait_by_watches(seconds_left)
@@ -118,7 +125,7 @@ class Place:
             yield from self._await(ahead, seconds)
 
     def _await(self, change: Change, seconds_left: float, most_seconds: float = FOREVER) -> Steps[bool]:
-        """Returns whether the change came. Waits no longer than the lease lasts, to notice a lost place."""
+        """Returns whether the change came. Waits no longer than the lease lasts, to notice a lost key."""
         try:
             has_come: bool = yield change._replace(
                 timeout_seconds=self._watch_seconds(seconds_left),
@@ -180,7 +187,7 @@ class Place:
         return isinstance(self._lease, BaseLease) and self._lease._is_patient
 
     def _lease_seconds(self) -> float:
-        """Returns how long the place is taken to last. Raises NotHeld if the lease is over."""
+        """Returns how long its key is taken to last. Raises NotHeld if the lease is over."""
         seconds = max(self._lease.remaining(), _LAPSED_SECONDS if self._outlasts_outage() else 0.0)
         if seconds <= 0:
             raise NotHeld(self.key)
@@ -189,20 +196,20 @@ class Place:
     def _answer_seconds(self, seconds_left: float) -> float:
         """Returns how long to wait for an answer. Raises NotHeld if the lease is over.
 
-        That is as long as the lock may take, but at least the client's own timeout. Only a waiter goes on
-        beyond its lease: one call spans the outage, so the session applies a write once.
+        That is as long as the lock may take, but at least the client's own timeout. Only a contender that
+        waits goes on beyond its lease: one call spans the outage, so the session applies a write once.
         """
         seconds = min(self._lease_seconds(), max(seconds_left, self._timeout_seconds))
         return max(seconds, min(seconds_left, FOREVER)) if self._outlasts_outage() else seconds
 
     def _watch_seconds(self, seconds_left: float) -> float:
-        """A waiter whose watch does not begin has to look again, or it would hold up those behind it."""
+        """A contender whose watch does not begin has to look again, or it would hold up those behind it."""
         if self._outlasts_outage():
             return min(seconds_left, self._lease_seconds())
         return self._answer_seconds(seconds_left)
 
     def _claim(self, spans: tuple[Span, ...]) -> Tree:
-        """The transaction that looks at the queue and joins it. If it is repeated, it finds its own key."""
+        """The transaction that looks at the line and joins it. If it is repeated, it finds its own key."""
         get = Operation.get(self.key)
         put = Operation.put(self.key, self._value, lease=self._lease.id)
         return Tree((Compare.is_absent(self.key),), (*self._last_before(spans), put), (get,))
@@ -232,7 +239,7 @@ class Place:
         """Returns the contenders right before this one as of `revision`, the latest first. Raises NotHeld if
         its own key is gone.
 
-        One request is enough, unless other keys are among them. A node reads and sorts the whole queue to
+        One request is enough, unless other keys are among them. A node reads and sorts the whole line to
         find them. So the request first compares the contenders of the last look: nobody can join before this
         one, and while they are unchanged they are still the answer.
         """
@@ -294,19 +301,78 @@ class Place:
         return Change(before[0].key, self.revision + 1) if before else None
 
 
-def first_of(found: RangeResult) -> KeyValue | None:
-    return found.items[0] if found.items else None
+class Turn(Contender):
+    """The contender of a lock, a leader, a reader or a writer, for which the node waits.
+
+    It joins the line, and asks once when its turn comes. It asks the leader, because a follower may lag.
+    At a leader that has no room, it waits by watches, as any other. A holder always watches its key.
+    """
+
+    _detail = 0  # of the last answer
+
+    def wait_for_turn(self, seconds_left: Callable[[], float]) -> Steps[None]:
+        yield from self.join(seconds_left)
+        seen: Any
+        seen, self._seen = self._seen, None
+        if seen is not None and not any(page.count for page in seen.results[1:]):
+            self._check_own(seen)
+            return
+        try:
+            while (seconds := seconds_left()) > 0:
+                if (yield from self._ask(seconds)) == HELD:
+                    self._lease_seconds()  # if this process was stopped since, another may be first now
+                    return
+        except _CANNOT_WAIT:
+            pass
+        yield from self._wait_by_watches(seconds_left)  # at the deadline or the turn, this is one look
+
+    def _ask(self, seconds_left: float) -> Steps[int]:
+        """Returns WAITING also if no answer came. Raises NotHeld if the key is gone."""
+        wait_seconds = min(seconds_left, self._lease_seconds(), _LONGEST_SECONDS)
+        body = self._question(1 + int(wait_seconds * 1000))
+        late_seconds = max(self._timeout_seconds, MAX_LAG_SECONDS)  # the answer may take that long to come
+        call = read_call(body, _decode, WAIT)
+        call.is_paced = True
+        try:
+            revision, state, self._detail = yield Ask(call, min(seconds_left, wait_seconds + late_seconds))
+        except AssentError as error:
+            if isinstance(error, _CANNOT_WAIT) or not is_outage(error):
+                raise
+            self._lease_seconds()
+            return WAITING
+        if state == GONE:
+            raise NotHeld(self.key)
+        self.revision = revision
+        return int(state)
+
+    def _question(self, wait_ms: int) -> bytes:
+        folder = FOLDERS.index(self.key.rpartition(b"/")[0][len(self._rivals) :])
+        return turn_body(self._rivals, folder, self._lease.id, self.token, wait_ms)
+
+    def _ask_for_place(self, seconds_left: float) -> Steps[int]:
+        """As _ask(), for a slot or a job. Nobody waits for these by watches."""
+        try:
+            return (yield from self._ask(seconds_left))
+        except OldTurn:
+            pass
+        except Overloaded:
+            yield Sleep(min(AGAIN_SECONDS, seconds_left))
+        return WAITING
+
+    def _claim(self, spans: tuple[Span, ...]) -> Tree:
+        """It only counts the keys before it, which costs the same for any number. None: the lock is free."""
+        counts = (Operation.range(*span, count_only=True) for span in spans)
+        put = Operation.put(self.key, self._value, lease=self._lease.id)
+        return Tree((Compare.is_absent(self.key),), (*counts, put), (Operation.get(self.key),))
+
+
+def _decode(result: list[Any]) -> tuple[int, int, int]:
+    if len(result) < 3 or not all(map(protocol.is_integer, result[1:4])):
+        raise protocol.MalformedFrame("the result of TURN is [code, revision, state]")
+    return result[1], result[2], sum(result[3:4])
 
 
 def proclamation(key: bytes, token: int, value: str | bytes) -> Tree:
     """The transaction that gives the leader another value. It changes nothing if that contender no longer
     leads."""
     return Tree((Compare.is_held(key, token),), (Operation.put(key, value, ignore_lease=True),))
-
-
-def change_of_leader(name: bytes, leader: KeyValue | None, revision: int) -> Change:
-    """Returns a step that waits until the leader or its value may have changed. The leader was read at
-    `revision`."""
-    if leader is None:
-        return Change(name + b"/", revision + 1, is_prefix=True, puts=True)
-    return Change(leader.key, revision + 1, puts=True)
