@@ -35,16 +35,16 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 OWNERLESS_GRANT: Final = USER_TAG.ljust(TAG_BYTES, b"\0") + bytes((0x96, 0, 0, 0, LEASE_GRANT))
 
 
-def queue_of(key: bytes, lease: int) -> bytes | None:
+def line_of_key(key: bytes, lease: int) -> bytes | None:
     """Returns what comes before the lease's id in a key, or None if the key does not end with it.
 
     Such a key is a contender for a lock. Most clients write hexadecimal digits, and etcd's client for Node.js
     decimal ones. The result of a logged RAISE_RESTORED depends on this rule.
     """
-    queue, slash, digits = key.rpartition(b"/")
+    line, slash, digits = key.rpartition(b"/")
     number = lease - _SIGN if digits.startswith(b"-") else lease
     is_named_after_lease = lease and slash and digits.lstrip(b"0") in (b"%x" % number, b"%d" % number)
-    return queue if is_named_after_lease else None
+    return line if is_named_after_lease else None
 
 
 def grant_body(

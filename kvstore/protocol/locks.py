@@ -14,7 +14,7 @@ import msgpack
 from kvstore.base.codes import PLACE, TURN
 from kvstore.protocol.fields import CREATE_REVISION, KEY, LEASE
 from kvstore.protocol.frames import KeyValue
-from kvstore.protocol.leases import queue_of
+from kvstore.protocol.leases import line_of_key
 
 # The states in a result: [0, revision, state].
 WAITING: Final = 0
@@ -66,8 +66,8 @@ def key_of(name: bytes, folder: int, lease: int) -> bytes:
 
 def is_contender(name: bytes, record: KeyValue) -> bool:
     """Takes a key below the name. A tombstone is no contender, because it has no lease."""
-    queue = queue_of(record[KEY], record[LEASE])
-    return queue is not None and queue[len(name) :] in FOLDERS
+    line = line_of_key(record[KEY], record[LEASE])
+    return line is not None and line[len(name) :] in FOLDERS
 
 
 def has_place(record: KeyValue | None, lease: int, token: int) -> bool:

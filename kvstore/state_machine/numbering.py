@@ -17,7 +17,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from kvstore.protocol.fields import CREATE_REVISION, KEY
-from kvstore.protocol.leases import queue_of
+from kvstore.protocol.leases import line_of_key
 from kvstore.store.kept import Kept
 from kvstore.store.store import Store
 
@@ -70,7 +70,7 @@ def bump_store(store: Store, revision: int, kept: Kept, *, follows_etcd: bool = 
     if follows_etcd:
         return store
     leased = ((key, lease) for lease in store.leases() for key in store.leased_keys(lease))
-    keys = [key for key, lease in leased if queue_of(key, lease) is not None]
+    keys = [key for key, lease in leased if line_of_key(key, lease) is not None]
     if not keys:
         return store
     contenders = sorted(store.delete_keys(sorted(keys)), key=itemgetter(CREATE_REVISION, KEY))

@@ -19,7 +19,7 @@ from kvstore.base.codes import MAX_QUOTAS, OK, QUOTA_TEXT, SPACE_EXCEEDED, TOO_L
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import KEY, VALUE
 from kvstore.protocol.key_paths import below
-from kvstore.protocol.leases import MAX_EXEMPT_BYTES, queue_of
+from kvstore.protocol.leases import MAX_EXEMPT_BYTES, line_of_key
 from kvstore.protocol.limits import Bound, is_nearly_full
 from kvstore.protocol.unpacking import error_result
 from kvstore.state_machine.rights import Rights, path_text
@@ -94,7 +94,7 @@ def why_no_room(store: Store, key: bytes, value: bytes, lease: int = 0) -> bytes
 def _is_exempt(store: Store, key: bytes, value: bytes, lease: int, removed: Collection[bytes] = ()) -> bool:
     if not (store.quotas.exempts_keys and lease):
         return False
-    if value and (len(value) > MAX_EXEMPT_BYTES or queue_of(key, lease) is None):
+    if value and (len(value) > MAX_EXEMPT_BYTES or line_of_key(key, lease) is None):
         return False
     return all(other == key or other in removed for other in store.leased_keys(lease))
 

@@ -1,7 +1,7 @@
 """`AsyncClient`: the client for asyncio. Here is what it awaits in its own way.
 
-The methods that it shares with `Client` are in `ops/methods.py` and `common/client.py`. How a call is sent and
-its answer received is in `requester.py`.
+The methods that it shares with `Client` are in `ops/methods.py` and `common/client.py`. How a call is sent
+and its answer received is in `requester.py`.
 """
 
 from __future__ import annotations

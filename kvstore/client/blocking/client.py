@@ -1,7 +1,7 @@
 """`Client`: the blocking client. Here is what blocks in its own way.
 
-The methods that it shares with `AsyncClient` are in `ops/methods.py` and `common/client.py`. How a call is sent
-and its answer awaited is in `requester.py`.
+The methods that it shares with `AsyncClient` are in `ops/methods.py` and `common/client.py`. How a call is
+sent and its answer awaited is in `requester.py`.
 """
 
 from __future__ import annotations

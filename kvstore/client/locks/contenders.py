@@ -21,7 +21,7 @@ from kvstore.client.results import KeyValue
 from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, Compacted
 from kvstore.protocol.key_paths import AFTER, below
-from kvstore.protocol.leases import queue_of
+from kvstore.protocol.leases import line_of_key
 
 READERS: Final = b"/read"
 WRITERS: Final = b"/write"
@@ -38,7 +38,7 @@ def contender_key(name: bytes, lease: int) -> bytes:
 
 def lock_of(key: bytes, lease: int) -> bytes:
     """Returns the name of the lock or election for which the key of this lease contends. Empty: for none."""
-    return lock_of_line(queue_of(key, lease) or b"")
+    return lock_of_line(line_of_key(key, lease) or b"")
 
 
 def lock_of_line(line: bytes) -> bytes:
@@ -48,12 +48,12 @@ def lock_of_line(line: bytes) -> bytes:
 
 def contends(name: bytes, item: KeyValue) -> bool:
     """Tells whether a key is that of a contender for `name`."""
-    return queue_of(item.key, item.lease) in (name, name + READERS, name + WRITERS)
+    return line_of_key(item.key, item.lease) in (name, name + READERS, name + WRITERS)
 
 
 def is_directly_in(name: bytes, item: KeyValue) -> bool:
     """Tells whether a key is NAME/LEASE, and so no reader's or writer's."""
-    return queue_of(item.key, item.lease) == name
+    return line_of_key(item.key, item.lease) == name
 
 
 def find_all(

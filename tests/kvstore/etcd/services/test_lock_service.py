@@ -42,7 +42,7 @@ def with_leases(scenario: Callable[[CalledProxy], Awaitable[None]]) -> None:
     with_proxy(with_them)
 
 
-async def queue_of(proxy: CalledProxy, length: int) -> list[bytes]:
+async def line_of(proxy: CalledProxy, length: int) -> list[bytes]:
     """Waits until the queue has `length` keys, and returns them."""
     while True:
         keys = [each.key for each in (await proxy.call("KV/Range", QUEUE)).kvs]
@@ -58,7 +58,7 @@ def test_contenders_hold_a_lock_one_after_the_other() -> None:
         again = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         assert (again.key, again.header.revision) == (b"L/b", first.header.revision)
         second = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=12)))
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         assert not second.done()
         unlocked = await proxy.call(UNLOCK, UnlockRequest(key=first.key))
         held = await second
@@ -72,11 +72,11 @@ def test_a_lock_of_the_library_stands_in_the_same_queue() -> None:
     async def scenario(proxy: CalledProxy) -> None:
         async with proxy.proxy.client.lock("L") as ours:
             theirs = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=11)))
-            assert sorted(await queue_of(proxy, 2)) == sorted([ours.key, b"L/b"])
+            assert sorted(await line_of(proxy, 2)) == sorted([ours.key, b"L/b"])
             assert not theirs.done()
         assert (await theirs).key == b"L/b"
         waiting = asyncio.ensure_future(proxy.proxy.client.lock("L").acquire())
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         await proxy.call(UNLOCK, UnlockRequest(key=b"L/b"))
         await (await waiting).release()
 
@@ -98,12 +98,12 @@ def test_a_client_that_goes_leaves_the_queue() -> None:
         await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         for lease in (12, 0):
             waiting = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=lease)))
-            await queue_of(proxy, 2)
+            await line_of(proxy, 2)
             waiting.cancel()
-            assert await queue_of(proxy, 1) == [b"L/b"]
+            assert await line_of(proxy, 1) == [b"L/b"]
         request = LockRequest(name=b"L", lease=12)
         assert await proxy.refused(LOCK, request, 0.1) == (DEADLINE_EXCEEDED, "context deadline exceeded")
-        assert await queue_of(proxy, 1) == [b"L/b"]
+        assert await line_of(proxy, 1) == [b"L/b"]
         # A lease that the client does not know ends with its place.
         leases = await proxy.call("Lease/LeaseLeases", LeaseLeasesRequest())
         assert [each.ID for each in leases.leases] == [11, 12, 13]
@@ -119,7 +119,7 @@ def test_a_contender_without_a_lease_gets_one_for_a_minute() -> None:
         info = await proxy.proxy.client.lease_info(item.lease)
         assert info.ttl_seconds == 60
         await proxy.call(UNLOCK, UnlockRequest(key=held.key))
-        assert await queue_of(proxy, 0) == []
+        assert await line_of(proxy, 0) == []
 
     with_leases(scenario)
 
@@ -132,7 +132,7 @@ def test_a_lock_is_refused_in_the_words_of_etcd() -> None:
         assert no_key == (UNKNOWN, "etcdserver: key is not provided")
         held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         waiting = asyncio.ensure_future(proxy.refused(LOCK, LockRequest(name=b"L", lease=12)))
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         await proxy.call("Lease/LeaseRevoke", LeaseRevokeRequest(ID=12))
         await proxy.call(UNLOCK, UnlockRequest(key=held.key))
         assert await waiting == (UNKNOWN, "mutex: session is expired")
@@ -239,7 +239,7 @@ def test_a_late_cleanup_does_not_free_what_another_call_has_won(path, kind, winn
 
         held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         calls = [contend()]
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         if winner == "an earlier call":
             calls.append(contend())
             await wait_for_version(proxy, "L/c", 2)
@@ -295,7 +295,7 @@ def test_an_old_campaign_that_gets_its_turn_keeps_the_newer_value() -> None:
         held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         request = CampaignRequest(name=b"L", lease=12, value=b"old")
         old = asyncio.ensure_future(proxy.call(f"{ELECTION}/Campaign", request))
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         await proxy.proxy.client.put("L/c", "new", lease=12)  # as its repetition at another proxy does
         await proxy.call(UNLOCK, UnlockRequest(key=held.key))
         await old
@@ -310,7 +310,7 @@ def test_a_waiter_without_a_lease_that_gives_up_in_an_outage_leaves_no_lease(mon
         await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         before = (await client.leases()).ids
         leaving = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L")))
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         monkeypatch.setattr(client, "_timeout_seconds", 0.05)
         proxy.cluster.lead(None)
         await give_up(leaving)
@@ -328,9 +328,9 @@ def test_an_outage_longer_than_a_look_refuses_no_waiter_and_loses_no_cleanup(mon
     async def scenario(proxy: CalledProxy) -> None:
         held = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
         leaving = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=12)))
-        await queue_of(proxy, 2)
+        await line_of(proxy, 2)
         staying = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=13)))
-        await queue_of(proxy, 3)
+        await line_of(proxy, 3)
         monkeypatch.setattr(proxy.proxy.client, "_timeout_seconds", 0.05)
         proxy.cluster.lead(None)
         await give_up(leaving)
