@@ -247,7 +247,7 @@ class World:
             "secrets": (secrets, SimpleNamespace(**chance)),
         }
         for name, module in list(sys.modules.items()):
-            if name.startswith(("kvstore.client", "kvstore.recipes")):
+            if name.startswith(("kvstore.client", "kvstore.recipes", "kvstore.system.lease_clock")):
                 for attribute, (real, replacement) in replacements.items():
                     if vars(module).get(attribute) is real:
                         self.patch.setattr(module, attribute, replacement)
