@@ -6,7 +6,7 @@ import sys
 import threading
 
 import pytest
-from tests.lab.contenders import WAITS, held_up, leases_of
+from tests.lab.waiters import WAITS, held_up, leases_of
 
 from kvstore.client import Client, NotHeld
 from kvstore.errors import AssentError, RequestRefused

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import ExitStack, nullcontext, suppress
 
 import pytest
-from tests.lab.contenders import LONG_TTL, WAITS, end_turn, held_up
+from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up
 
 from kvstore.client import AsyncClient, Client, NotHeld
 from kvstore.client.locks.waits import OuterHolds

@@ -321,7 +321,7 @@ def test_it_warns_of_a_time_that_is_ahead_and_of_a_kept_path_that_is_cut_short(
 
 @pytest.mark.parametrize(
     ("lags_ms", "result", "said"),
-    [((0, 0), OK, "no continuous"), ((900_000, 1500), OK, "1.5 s"), ((0, 600_000), WARNING, "10 minutes")],
+    [((0, 0), OK, "no archive"), ((900_000, 1500), OK, "1.5 s"), ((0, 600_000), WARNING, "10 minutes")],
 )
 def test_the_lag_of_the_archive_is_that_of_the_node_that_heard_of_it_last(lags_ms, result, said):
     nodes = [seen(number, rules=3, archive_lag_ms=lag) for number, lag in enumerate(lags_ms, 1)]
