@@ -6,7 +6,6 @@ import sys
 import threading
 
 import pytest
-from tests.lab.waiters import WAITS, held_up, leases_of
 
 from kvstore.client import Client, NotHeld
 from kvstore.errors import AssentError, RequestRefused
@@ -14,6 +13,7 @@ from kvstore.recipes import DoubleBarrier, Jobs, Queue, RoundNotBegun, Schedule
 from kvstore.system.this_system import acquire
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
+from tests.lab.waiters import WAITS, held_up, leases_of
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import asyncio
 from contextlib import ExitStack, nullcontext, suppress
 
 import pytest
-from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up
 
 from kvstore.client import AsyncClient, Client, NotHeld
 from kvstore.client.locks.waits import OuterHolds
@@ -14,6 +13,7 @@ from kvstore.recipes import Barrier, DoubleBarrier, Jobs, Queue, RateLimit, Sche
 from kvstore.recipes.queue_claim import Claim
 from tests.harness.waiting import wait_for
 from tests.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
+from tests.lab.waiters import LONG_TTL, WAITS, end_turn, held_up
 
 
 @pytest.fixture
