@@ -21,12 +21,15 @@ from kvstore.client.results import LeaseInfo, LeaseRevoked
 from kvstore.etcd.errors import DENIED, NO_LEADER, Refusal
 from kvstore.etcd.method import LEADER_SECONDS, Caller
 from kvstore.etcd.proxy import Proxy
+from kvstore.protocol.recipes import IDLE_LEASES
 
 log = logging.getLogger("assent.audit")
 
 
 async def revoke(proxy: Proxy, lease: int, caller: Caller) -> LeaseRevoked:
     """Takes a revocation that the cluster has denied to the caller's user."""
+    if lease in IDLE_LEASES:  # the rate limits of all users join it
+        raise Refusal(*DENIED)
     as_root = Caller(caller.timeout_seconds, address=caller.address, user=0)
     try:
         async with asyncio.timeout(caller.wait_seconds or LEADER_SECONDS):

@@ -47,8 +47,10 @@ class Queues(Writer):
                 return False, known
         due = now + delay_ms
         folder, tail = (names.later_key(due), b"-" + time_digits(due)) if delay_ms else (names.jobs, b"")
+        # Revisions and indexes recur in another cluster, whose jobs may have been imported.
+        unique = now << 16 | self._leases.index & 0xFFFF
         ids = [
-            b"%03d-%016x-%04x-%016x%b" % (priority, store.revision, number, self._leases.index, tail)
+            b"%03d-%016x-%04x-%016x%b" % (priority, store.revision, number, unique, tail)
             for number in range(len(values))
         ]
         puts = [put(folder + job, value) for job, value in zip(ids, values)]

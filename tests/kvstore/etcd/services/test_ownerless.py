@@ -12,6 +12,7 @@ from kvstore.etcd.errors import DENIED
 from kvstore.etcd.proto.admin import AuthEnableRequest
 from kvstore.etcd.proto.messages import LeaseRevokeRequest
 from kvstore.etcd.services import ownerless
+from kvstore.recipes import RateLimit
 from tests.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 from tests.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 
@@ -51,6 +52,20 @@ def test_one_key_that_the_user_may_not_write_keeps_it(keys):
         await prepare(proxy, keys)
         assert await proxy.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=7)) == DENIED
         assert (await proxy.proxy.client.lease_info(7)).key_count == len(keys)
+
+    with_proxy(scenario)
+
+
+def test_the_lease_that_rate_limits_share_stays():
+    """Another user's limit may join it at any moment, and would end with it."""
+
+    async def scenario(proxy: CalledProxy) -> None:
+        await prepare(proxy, [])
+        root = proxy.proxy.client
+        proxy.cluster.tell_time(1_800_000_000)
+        await RateLimit(root, "a", 1, 60).acquire()
+        lease = (await root.get("a")).lease
+        assert await proxy.refused("Lease/LeaseRevoke", LeaseRevokeRequest(ID=lease)) == DENIED
 
     with_proxy(scenario)
 

@@ -119,9 +119,9 @@ class PlainRecipes:
             until, *ids = self._value(mark).split()
             if now < int(until):
                 return False, ids
-        ids, puts = [], {}
+        ids, puts, unique = [], {}, b"%012x%04x" % (now, self._store.index % 2**16)
         for number, value in enumerate(values):
-            job = b"%03d-%016x-%04x-%016x" % (priority, self._store.revision, number, self._store.index)
+            job = b"%03d-%016x-%04x-%b" % (priority, self._store.revision, number, unique)
             ids.append(job + b"-%015d" % (now + delay_ms) if delay_ms else job)
             folder = b"/jobs-later/%015d-" % (now + delay_ms) if delay_ms else b"/jobs/"
             puts[name + folder + ids[-1]] = value, 0

@@ -49,6 +49,16 @@ def test_jobs_come_by_priority_and_then_in_order():
     assert [taken(log) for _ in range(6)] == [*((bytes([each]), 1) for each in b"abcde"), None]
 
 
+def test_a_later_cluster_gives_other_ids_at_the_same_place_of_its_log():
+    """Or a put would replace a job that was imported from the earlier one."""
+    ids = set()
+    for later_ms in 1, 2, 1 << 16, 1 << 32:
+        log = RecipeLog()
+        log.pass_time(later_ms)
+        ids.update(log.do(enqueue(b"job"))[1])
+    assert len(ids) == 4
+
+
 def test_a_mark_outlives_its_job_and_ends_at_its_time():
     log, command = RecipeLog(), enqueue(b"a", b"b", once=b"m", once_ms=1000)
     is_new, ids = log.do(command)
