@@ -136,6 +136,7 @@ def test_a_waiting_node_does_not_begin_by_itself_and_init_happens_once(tmp_path:
         assert {(cluster.status(name) or {})["role"] for name in cluster.names} == {"waiting"}
         in_vain = assent(cluster, "--timeout", "5", "member", "list", expect=exit_codes.NO_LEADER)
         assert "waits to be added" in in_vain.stderr
+        assert "`assent status`" in in_vain.stderr and "`assent cluster init`" in in_vain.stderr
         commands = [
             subprocess.Popen(
                 [

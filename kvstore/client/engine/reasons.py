@@ -18,7 +18,8 @@ def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.Assent
     if links.first_ready() is None:
         if any(link.state is LinkState.READY for link in links.all):
             return errors.NotMember(
-                "every node that answers is fenced, was removed, waits to be added, or has no data yet"
+                "every node that answers is fenced, was removed, waits to be added, or has no data yet. "
+                "`assent status` says why. A new cluster may need `assent cluster init`"
             )
         return links.rejection or links.unreachable(*links.configured)
     if links.for_kind(kind) is None:
