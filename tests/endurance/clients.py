@@ -173,9 +173,9 @@ def recipes(plan: Plan, journal: Journal) -> Iterator[None]:
     """The limits and expiring keys get new names, so memory stays flat only if the cluster deletes them."""
     client = connect()
     numbers = Counter(client, "/app/numbers")
-    slots = Semaphore(client, "/app/slots", 2, ttl_seconds=LEASE_SECONDS)
+    slots = Semaphore(client, "/app/slots", 2, ttl_seconds=LEASE_SECONDS, wait_seconds=CALL_SECONDS)
     for number in count():
-        with journal.call("counting in a slot"), slots.acquire(wait_seconds=CALL_SECONDS):
+        with journal.call("counting in a slot"), slots:
             journal.note(DONE, f"number {numbers.add()}")
         with journal.call("a turn of a rate limit"):
             limit = RateLimit(client, f"/app/limits/{plan.name}-{number // 3}", 3, seconds=1)
