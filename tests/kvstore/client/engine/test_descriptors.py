@@ -83,7 +83,7 @@ def test_a_watch_without_a_socket_says_why_and_leaves_its_client_whole(
         client.put("/a", "1")
         descriptors.refuses = {zmq.SUB}
         with pytest.raises(errors.Unreachable, match=WHY):
-            client.watch("/", prefix=True, timeout_seconds=0.3)
+            client.watch("/", prefix=True, timeout_seconds=2.0)  # it first asks the node
         revision = client.put("/a", "2").revision
         descriptors.refuses = set()
         with client.watch("/", prefix=True, start_revision=revision) as watch:

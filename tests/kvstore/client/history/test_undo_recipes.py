@@ -163,6 +163,7 @@ def test_the_turns_of_limits_hold_no_revert_up(client):
 
 
 @pytest.mark.full
+@pytest.mark.posix
 def test_a_limit_that_has_expired_stays_away(tmp_path):
     with ClusterForTests(tmp_path, 1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
         RateLimit(client, "/app/limit", 1, 1).acquire()
