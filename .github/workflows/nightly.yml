@@ -48,10 +48,8 @@ jobs:
           - make campaign NAME=kubernetes
           - make campaign NAME=celery
           - make campaign NAME=servers
-          - make campaign NAME=pythons
-          - make campaign NAME=lowest
           - make dist
-          - sudo env "PATH=$PATH" make campaign NAME=chart PYTHON="$PYTHON"
+          - sudo env "PATH=$PATH" make campaign NAME=chart
         include:
           - command: make full
             packages: prometheus
@@ -80,21 +78,20 @@ jobs:
       - run: ${{ matrix.command }}
 
   client:
-    name: The client on ${{ matrix.system }} with Python ${{ matrix.python }}
+    name: The client on ${{ matrix.system }}
     runs-on: ${{ matrix.system }}
     timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
         system: [windows-2025, macos-15]
-        python: ["3.12", "3.14"] # 3.13 changed the clock of Windows
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       # The extra `test` has packages that these tests do not need, and that may not install here.
       - run: python -m pip install --constraint constraints.txt --editable . pytest pytest-xdist hypothesis gevent
       - run: python -m pytest -n 4 tests/kvstore/client

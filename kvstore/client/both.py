@@ -42,8 +42,6 @@ Run: TypeAlias = "Callable[[Steps[Any], Seconds | None], Any]"
 if TYPE_CHECKING:
     from asyncio import Future
 
-    import typing_extensions
-
     from kvstore import client
     from kvstore.client.aio.client import AsyncClient
     from kvstore.client.arguments import Seconds
@@ -51,7 +49,7 @@ if TYPE_CHECKING:
 
     # The default lets programs annotate with a plain `Queue`, whichever client they have. Only that
     # fits the overload for `Never`, whose result may be awaited or not.
-    AnyClient = typing_extensions.TypeVar(
+    AnyClient = TypeVar(
         "AnyClient", bound=Client | AsyncClient, covariant=True, default=Any
     )
     Blocking = TypeVar("Blocking", covariant=True)

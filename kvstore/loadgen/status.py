@@ -33,7 +33,7 @@ def node_status(
 
 def node_statuses(
     endpoints: Sequence[str], timeout_seconds: float, keys: ClientKeys | None = None
-) -> Generator[dict[str, Any], None, None]:
+) -> Generator[dict[str, Any]]:
     """Asks all nodes at the same time, and yields their status maps as they come."""
     give_up_at = time.perf_counter() + timeout_seconds
     # A silent name server leaves half of the time for the nodes whose addresses are known.

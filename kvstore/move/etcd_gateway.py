@@ -230,7 +230,7 @@ def _close_all(connections: list[http.client.HTTPConnection]) -> None:
 def _tls_context(access: Access) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(cafile=access.ca)
-        # Trust what etcdctl trusts. From 3.13 on, Python refuses a CA of plain `openssl req -x509`.
+        # Trust what etcdctl trusts. By default, Python refuses a CA of plain `openssl req -x509`.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if access.certificate:

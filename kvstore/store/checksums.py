@@ -21,7 +21,7 @@ from raft.core.crc import crc32
 # The sum of a larger value is kept, in about 100 bytes. So a command that deletes thousands of values of a
 # megabyte reads none of them.
 LARGE_VALUE_BYTES: Final = 2048
-# A CRC uses only these bits of its start value, and Python 3.15 warns of any others.
+# A CRC uses only these bits of its start value, and Python warns of any others.
 SEED_MASK: Final = 0xFFFFFFFF
 
 

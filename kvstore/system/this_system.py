@@ -76,7 +76,6 @@ CODE_VARIABLES: Final = calls.CODE_VARIABLES
 leaving_signals = calls.leaving_signals
 suits_environment = calls.suits_environment
 environment_with = calls.environment_with
-find_program = calls.find_program
 startable = calls.startable
 
 

@@ -3,16 +3,8 @@
 # Only the command line names a campaign: some systems have a NAME in the environment.
 NAME   :=
 PICKS  ?= 24
-PYTHONS ?= 3.12 3.13 3.14 3.15
 FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections deployed.fleet \
   feature_costs silent_dns archive
-# Together, these use each library that setup.cfg names for Assent and its extras. The two tours at the end try
-# click, because the other tests of the command line need the test runner of click 8.2.
-LIBRARY_TESTS := actors/test_message_codec.py actors/test_raw_ports.py raft/core/test_crc.py kvstore/protocol \
-  kvstore/store kvstore/http kvstore/process kvstore/cli/formats kvstore/etcd/http2/test_http2_blocks.py \
-  kvstore/etcd/server/test_json_gateway.py kvstore/etcd/server/test_server.py kvstore/backup/test_encryption.py \
-  archive/test_bucket.py kvstore/recipes/schedules/test_timetable.py kvstore/recipes/test_settings.py \
-  kvstore/recipes/celery_beat cluster/test_short_tour.py docs/test_readme.py
 
 # A campaign is a rule campaign-NAME. The lines with ## above it are its entry in the list.
 
@@ -78,7 +70,7 @@ campaign-zeromq: $(VENV)/.test
 campaign-balancer: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.balancer $(if $(SEED),--seed $(SEED))
 
-## [PARTS=jobs] The wheel on Windows' CPython 3.12 and 3.14, and the package for Node.js, under Wine;
+## [PARTS=jobs] The wheel on Windows' CPython, and the package for Node.js, under Wine;
 ## about 15 minutes; needs x86-64, micromamba, npm and Debian's packages wine and wine64
 campaign-windows: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.windows --cache $(VENV)/windows $(if $(PARTS),--parts $(PARTS))
@@ -229,18 +221,6 @@ campaign-django: $(VENV)/.test $(VENV)/.psycopg
 	$(BIN)/python -m tests.campaigns.web_servers.bank --rounds $(or $(KILLS),10) \
 	  --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)
 
-## Test with the lowest versions of libraries that setup.cfg allows; needs Python 3.11
-# One test expects a warning that Celery's own scheduler would differ, which that of 5.3 does not.
-campaign-lowest: $(VENV)/lowest/.made
-	$(VENV)/lowest/bin/python -m pytest -n $(WORKERS) $(addprefix tests/,$(LIBRARY_TESTS)) \
-	  --deselect tests/kvstore/recipes/celery_beat/test_celery_beat.py::test_a_departure_from_celery_is_logged
-
-## [PYTHONS=3.13] A short tour with encryption, etcd proxy and web UI on Python 3.12 to 3.15;
-## needs micromamba
-campaign-pythons: $(PYTHONS:%=$(VENV)/pythons/%/.made)
-	for each in $(PYTHONS); do echo "Python $$each"; \
-	  $(VENV)/pythons/$$each/bin/python -m pytest tests/cluster/test_short_tour.py || exit; done
-
 ## [SHAPES=keys] Measure stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and
 ## 40 of disk
 campaign-large: $(VENV)/.run
@@ -296,23 +276,11 @@ $(VENV)/.psycopg: | $(VENV)/.test
 	touch $@
 
 $(VENV)/suites/.made:
-	python3 -m venv $(VENV)/suites
+	$(PYTHON) -m venv $(VENV)/suites
 	$(VENV)/suites/bin/pip install --quiet --disable-pip-version-check etcd3gw psycopg2-binary \
 	  'tooz[ipc,redis,mysql,zookeeper,memcached,kubernetes]' fixtures testtools oslotest pytest
-	touch $@
-
-$(VENV)/pythons/%/.made: setup.cfg $(CONSTRAINTS)
-	micromamba create --quiet --yes --prefix $(abspath $(@D)) --override-channels --channel conda-forge python=$* pip
-	$(@D)/bin/python $(INSTALL) -e '.[http]' pytest pytest-xdist hypothesis
 	touch $@
 
 $(VENV)/kubernetes/bin/kube-apiserver:
 	micromamba create --quiet --yes --prefix $(VENV)/kubernetes --override-channels --channel conda-forge \
 	  kubernetes-server=1.34 kubernetes-client=1.34 openssl
-
-# Old versions have no wheels for newer Pythons.
-$(VENV)/lowest/.made: setup.cfg | $(VENV)/.tool-uv
-	$(PYTHON) -c 'import sys; sys.exit(sys.version_info >= (3, 12) and "Python 3.11 is needed: make PYTHON=…")'
-	$(PYTHON) -m venv --clear --without-pip $(@D)
-	$(BIN)/uv pip install --python $(@D)/bin/python --resolution lowest-direct '.[run,test]'
-	touch $@

@@ -1,7 +1,4 @@
-"""A node with keys, a proxy with TLS and the page, used as on a first day.
-
-The campaign `pythons` runs it on other versions of Python. So it needs no package but Assent's and pytest.
-"""
+"""A node with keys, a proxy with TLS and the page, used as on a first day."""
 
 from __future__ import annotations
 

@@ -81,7 +81,7 @@ def is_ours(thing: Any) -> bool:
 
 
 def attributes_set_by(method: Any) -> set[str]:
-    """The names in `self.NAME = …`. From Python 3.13 on, one instruction may load `self` and the value."""
+    """The names in `self.NAME = …`. One instruction may load `self` and the value."""
     return {
         store.argval
         for load, store in pairwise(dis.get_instructions(method))

@@ -35,12 +35,12 @@ def install(packed, folder, root=ROOT):
         if block.info == "js":
             (folder / f"plain-{number}.mjs").write_text(block.text)
             (folder / f"typed-{number}.mts").write_text(block.text)
-        elif block.info == "ts":  # what Node.js 20 runs only once it is compiled
+        elif block.info == "ts":
             (folder / f"typed-{number}.mts").write_text(block.text)
         elif block.info == "python":
             (folder / "discover.py").write_text(block.text)
     (folder / "typed-doubles.mts").write_text(DOUBLES)
-    options = "--strict", "--module", "nodenext", "--target", "es2022", "--lib", "es2022", "--types", "node"
+    options = "--strict", "--module", "nodenext", "--target", "esnext", "--lib", "esnext", "--types", "node"
     run(folder / "node_modules/.bin/tsc", *options, *folder.glob("*.mts"), cwd=folder)
 
 

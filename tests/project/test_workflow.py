@@ -37,10 +37,6 @@ def named_in_setup() -> list[Requirement]:
     return [each for each in requirements("\n".join(lists)) if each.name != "assentd"]
 
 
-def test_the_tests_for_the_lowest_versions_exist() -> None:
-    assert [name for name in words_after("LIBRARY_TESTS :=") if not (ROOT / "tests" / name).exists()] == []
-
-
 def test_each_library_has_a_lowest_version() -> None:
     assert [each.name for each in named_in_setup() if not re.search("[>=]=", str(each.specifier))] == []
 

@@ -57,7 +57,7 @@ def main() -> int:
     if helm is None:
         parser.error(f"there is no program {arguments.helm}: install Helm, or run `make dist` without HELM")
     if shutil.which("npm") is None:
-        parser.error("there is no program npm: install Node.js 20 or later")
+        parser.error("there is no program npm: install Node.js 26 or later")
     # What an earlier run has left must not pass for the result of this one.
     shutil.rmtree(DIST, ignore_errors=True)
     with tempfile.TemporaryDirectory(prefix="assent-dist-") as scratch:

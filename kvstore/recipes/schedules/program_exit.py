@@ -23,7 +23,7 @@ from kvstore.recipes.recipe_base import is_awaited
 def before_exit_handlers(function: Callable[[], None]) -> None:
     """Calls the function once when the main thread ends, unless other threads keep the program alive.
 
-    An exit handler comes late: those of the program may have closed what a run needs, and Python 3.12 starts
+    An exit handler comes late: those of the program may have closed what a run needs, and Python then starts
     no thread any more. This is the hook of concurrent.futures. It is not public, so it may be missing.
     """
 

@@ -259,13 +259,6 @@ def environment_with(variables: Mapping[bytes, bytes]) -> dict[Any, Any]:
     return {**os.environb, **variables}
 
 
-def find_program(name: str) -> str | None:
-    """Returns the file that a shell would start for this name."""
-    import shutil
-
-    return shutil.which(name)
-
-
 def startable(command: tuple[str, ...]) -> tuple[str, ...] | str:
     """Returns a command in the form in which subprocess leaves it unchanged. Raises CommandUnusable."""
     return command

@@ -190,12 +190,6 @@ def environment_with(variables: Mapping[bytes, bytes]) -> dict[Any, Any]:
     return os.environ | texts
 
 
-def find_program(name: str) -> str | None:
-    from kvstore.system.windows import commands
-
-    return commands.find_program(name)
-
-
 def startable(command: tuple[str, ...]) -> tuple[str, ...] | str:
     from kvstore.system.windows.commands import command_line
 

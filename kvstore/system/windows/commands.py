@@ -55,22 +55,13 @@ def _checked(result: int) -> int:
     return result
 
 
-def find_program(name: str) -> str | None:
-    """Finds npm.cmd for npm, as cmd.exe does. Before Python 3.12, which() tries no endings after a folder."""
-    if not os.path.dirname(name):
-        return shutil.which(name)
-    endings = tuple(filter(None, os.environ.get("PATHEXT", ".COM;.EXE;.BAT;.CMD").lower().split(";")))
-    longer = [] if name.lower().endswith(endings) else [name + each for each in endings]
-    return next(filter(os.path.isfile, (*longer, name)), None)
-
-
 def command_line(command: tuple[str, ...]) -> str:
     """Raises CommandUnusable if there is no such program, or if an argument would not arrive as it is.
 
     Windows gives a batch file to cmd.exe, which runs what follows a bare `&`. No quotes protect a `%NAME%`.
     """
     name, *arguments = command
-    found = find_program(name)
+    found = shutil.which(name)
     if found is None:
         raise CommandUnusable(name, "there is no such program. Put `cmd /c` before a command of cmd.exe")
     words = [os.path.abspath(found), *arguments]

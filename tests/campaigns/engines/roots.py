@@ -3,7 +3,6 @@
 import configparser
 import fcntl
 import hashlib
-import itertools
 import platform
 import shutil
 import subprocess
@@ -17,11 +16,10 @@ from tests.project.tree import LAST_RELEASE, ROOT
 
 MAKING_SECONDS = 1800
 EXTRAS = ("bcrypt", "encryption", "http", "s3")
-PYTHONS = ("3.11", "3.13")
+PYTHON = "3.15"
 OLDEST_GLIBC = 31  # the minor version in Debian 11
 
 _BASICS = ("ca-certificates", "netbase", "passwd")
-_PYTHON = ("python3", "python3-venv", "python-is-python3")
 _TOOLS = (*_BASICS, "git", "curl", "openssl", "iproute2", "procps")
 _MACHINE = (*_TOOLS, "systemd", "systemd-sysv", "dbus", "sudo", "openssh-server")
 _DOCKER = ("docker.io", "docker-cli", "docker-compose", "docker-buildx", "iptables", "mount")
@@ -33,9 +31,10 @@ _APT = """chroot "$1" sh -ec 'mkdir /packages && cd /packages && \
 apt-get -o APT::Sandbox::User=root download tini
   apt-cache show tini | sed "s|^Filename: .*/|Filename: ./|" > Packages
   echo "deb [trusted=yes] file:/packages ./" > /etc/apt/sources.list' """
-_NEWER_PYTHON = """micromamba create --quiet --yes --always-copy --override-channels --channel conda-forge \
-  --prefix "$1/opt/python" --relocate-prefix /opt/python python=3.11 pip &&
-  ln -s /opt/python/bin/python3 "$1/usr/bin/python3" """
+# Debian's is too old.
+NEWER_PYTHON = f"""micromamba create --quiet --yes --always-copy --override-channels --channel conda-forge \
+  --prefix "$1/opt/python" --relocate-prefix /opt/python python={PYTHON} pip &&
+  for each in python python3 python{PYTHON}; do ln -sf /opt/python/bin/python3 "$1/usr/bin/$each"; done """
 
 
 @dataclass(frozen=True)
@@ -43,14 +42,14 @@ class Root:
     name: str
     suite: str
     packages: tuple[str, ...]
-    hooks: tuple[str, ...] = (_PIP,)  # shell lines that finish the system, which is in "$1"
+    hooks: tuple[str, ...] = (_PIP, NEWER_PYTHON)  # shell lines that finish the system in "$1"
 
 
-# Stands in for the image python:3.13-slim, which only a registry has.
-BASE = Root("base", "trixie", (*_BASICS, *_PYTHON), (_PIP, _APT))
-ENGINE = Root("engine", "trixie", (*_TOOLS, *_PYTHON, *_DOCKER, "etcd-client"))
-SYSTEMD_257 = Root("systemd-257", "trixie", (*_MACHINE, *_PYTHON, "etcd-client"))
-SYSTEMD_247 = Root("systemd-247", "bullseye", _MACHINE, (_PIP, _NEWER_PYTHON))
+# Stands in for the image python:3.15-slim, which only a registry has.
+BASE = Root("base", "trixie", (*_BASICS), (_PIP, _APT, NEWER_PYTHON))
+ENGINE = Root("engine", "trixie", (*_TOOLS, *_DOCKER, "etcd-client"))
+SYSTEMD_257 = Root("systemd-257", "trixie", (*_MACHINE, "etcd-client"))
+SYSTEMD_247 = Root("systemd-247", "bullseye", _MACHINE)
 
 
 def system(root: Root, cache: Path) -> Path:
@@ -69,7 +68,7 @@ def wheels(cache: Path) -> Path:
     wanted = ["setuptools", *filter(None, "\n".join(lists).splitlines())]
     earlier = subprocess.check_output(["git", "show", f"{LAST_RELEASE}:constraints.txt"], cwd=ROOT, text=True)
     pins = [(ROOT / "constraints.txt").read_text(), earlier]
-    recipe = repr((wanted, PYTHONS, pins))
+    recipe = repr((wanted, PYTHON, pins))
     return _kept(cache, "wheels", recipe, lambda folder: _download(wanted, pins, folder))
 
 
@@ -122,8 +121,8 @@ def _download(wanted: list[str], pins: list[str], folder: Path) -> None:
     command = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
     command += ["--dest", str(folder), "--only-binary=:all:"]
     command += [f"--platform={kind}_{platform.machine()}" for kind in kinds]
-    for text, python in itertools.product(pins, PYTHONS):
+    for text in pins:
         with tempfile.NamedTemporaryFile("w", suffix=".txt") as constraints:
             print(text, file=constraints, flush=True)
-            chosen = ["--constraint", constraints.name, "--python-version", python]
+            chosen = ["--constraint", constraints.name, "--python-version", PYTHON]
             subprocess.run([*command, *chosen, *wanted], check=True, timeout=MAKING_SECONDS)

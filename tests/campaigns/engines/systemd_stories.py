@@ -133,7 +133,7 @@ class ThreeMachines:
         self._has_certificate = True
         self._wait_for_all()
         self._desk.run("python -", given=STRICT_CLIENT.encode())
-        return "and Python 3.13 trusts its certificates"
+        return "and Python trusts its certificates"
 
     def systemd_takes_the_nodes_over(self):
         asking = "assent --keys web.key -w json --timeout 120 get /app/greeting"

@@ -17,14 +17,14 @@ from tests.project.tree import ROOT
 
 _PACKAGES = (
     *("linux-image-cloud-amd64", "systemd-sysv", "udev", "dbus", "kmod", "openssh-server", "iproute2"),
-    *("procps", "e2fsprogs", "xfsprogs", "python3-venv"),
+    *("procps", "e2fsprogs", "xfsprogs"),
     *("containerd", "runc", "containernetworking-plugins", "tini"),
 )
 _SMALL_INITRD = """chroot "$1" sh -ec 'cd /etc/initramfs-tools
   printf "%s\\n" MODULES=list RESUME=none FSTYPE=ext4 > conf.d/small
   printf "%s\\n" virtio_pci virtio_blk ext4 >> modules
   update-initramfs -u' """
-SYSTEM = roots.Root("guest", "trixie", _PACKAGES, (_SMALL_INITRD,))
+SYSTEM = roots.Root("guest", "trixie", _PACKAGES, (_SMALL_INITRD, roots.NEWER_PYTHON))
 
 # These would only cost time at each boot.
 _IDLE_UNITS = """{apt-daily,apt-daily-upgrade,e2scrub_all,xfs_scrub_all,fstrim,dpkg-db-backup}.timer \
@@ -32,10 +32,10 @@ _IDLE_UNITS = """{apt-daily,apt-daily-upgrade,e2scrub_all,xfs_scrub_all,fstrim,d
   {dev-{hugepages,mqueue},sys-kernel-{debug,tracing,config},sys-fs-fuse-connections}.mount \
   systemd-{udev-trigger,udev-load-credentials,sysctl,random-seed,modules-load,network-generator}.service \
   systemd-{logind,sysusers,binfmt,journal-catalog-update,hwdb-update,networkd,networkd-wait-online}.service"""
-# The part of the system that stands in for the image python:3.13-slim.
+# The part of the system that stands in for the image python:3.15-slim.
 _BASE_IMAGE = """--exclude={systemd,gconv,'perl*','libapt*',pip} bin lib lib64 usr/lib64 \
-  etc/{passwd,group,nsswitch.conf,ld.so.cache} usr/bin/{sh,dash,sleep,tini,python3,python3.13} \
-  usr/lib/{python3.13,x86_64-linux-gnu}"""
+  etc/{passwd,group,nsswitch.conf,ld.so.cache} usr/bin/{sh,dash,sleep,tini,python3,python3.15} \
+  opt/python usr/lib/x86_64-linux-gnu"""
 _IMPORT = """mount --types proc none /proc; mount --types tmpfs none /run
   containerd --log-level fatal &
   until [ -S /run/containerd/containerd.sock ]; do kill -0 $!; sleep 0.2; done

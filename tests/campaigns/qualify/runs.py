@@ -25,7 +25,7 @@ OPTIONS = {
 NEEDS = {
     "ip": "lab chaos chaos-cluster service slow crowd zeromq balancer forming endurance kubernetes chart "
     "engines guest",
-    "micromamba": "s3 kubernetes move chart engines guest celery pythons windows",
+    "micromamba": "s3 kubernetes move chart engines guest celery windows",
     "cc": "model servers",
     "spin": "model",
     "npm": "zeromq balancer windows",

@@ -1,12 +1,9 @@
 """Installs the built wheel into Windows' CPython under Wine, and tests it there against nodes on Linux.
 
-    python -m tests.campaigns.windows --cache .venv/windows --pythons 3.12 3.14 --parts units jobs
+    python -m tests.campaigns.windows --cache .venv/windows --parts units jobs
 
 The part `units` is pytest on Windows, in a copy of the tests that has no source beside it. The part `jobs` is
 pytest on Linux, which starts nodes and programs of Windows. A batch fails if it skips a test, or runs none.
-
-The first Python gets all tests. The others get those that a clock or asyncio could change: the jobs of the
-clients, and the units that are not marked `full`.
 """
 
 from __future__ import annotations
@@ -60,27 +57,20 @@ def build_wheel(scratch: Path) -> Path:
 def install_for_node(rig: Rig, scratch: Path) -> None:
     """Linux' npm will do, because the package zeromq has the binaries of all systems."""
     if not rig.node.exists():
-        fetch(rig.node.parent, "nodejs=20")
+        fetch(rig.node.parent, "nodejs=26")
     shutil.rmtree(rig.project, ignore_errors=True)
     package.install(rig.project, package.pack(package.build(scratch / "package"), scratch / "packed"))
     bridge_zeromq_js(rig.project)
 
 
-def batches(rig: Rig, part: str, is_first: bool) -> list[list[str]]:
+def batches(rig: Rig, part: str) -> list[list[str]]:
     """Returns the arguments of each run of pytest."""
     if part == "jobs":
-        options = (
-            "-p",
-            "tests.campaigns.windows.fixtures",
-            f"--rig={rig.folder}",
-            f"--windows-python={rig.version}",
-        )
-        names = ("clients", "command", "refusals") if is_first else ("clients",)
+        options = "-p", "tests.campaigns.windows.fixtures", f"--rig={rig.folder}"
+        names = "clients", "command", "refusals"
         return [[*options, f"tests/campaigns/windows/jobs_{name}.py"] for name in names]
     files = [path.relative_to(ROOT).as_posix() for pattern in UNITS for path in sorted(ROOT.glob(pattern))]
-    chosen = "not posix and not linux" + ("" if is_first else " and not full")
-    count = BATCHES if is_first else BATCHES // 2
-    return [["-m", chosen, *files[first::count]] for first in range(count)]
+    return [["-m", "not posix and not linux", *files[first::BATCHES]] for first in range(BATCHES)]
 
 
 def play(rig: Rig, part: str, arguments: list[str], scratch: Path) -> Counter[str]:
@@ -104,10 +94,7 @@ def play(rig: Rig, part: str, arguments: list[str], scratch: Path) -> Counter[st
     if ended.returncode or counts["skipped"] or not counts["tests"]:
         counts["failed batches"] = 1
         print(ended.stdout.decode(errors="replace"))
-    print(
-        f"Python {rig.version}, a batch of {part}: {shown(counts)}, {time.monotonic() - began:.0f} s",
-        flush=True,
-    )
+    print(f"A batch of {part}: {shown(counts)}, {time.monotonic() - began:.0f} s", flush=True)
     return counts
 
 
@@ -118,26 +105,24 @@ def shown(counts: Counter[str]) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--cache", type=Path, required=True, help="the folder of the rig")
-    parser.add_argument("--pythons", nargs="+", default=["3.12", "3.14"])
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
     options = parser.parse_args()
     if missing := [name for name in ("wine", "wineserver", "micromamba", "npm") if not shutil.which(name)]:
         sys.exit(f"Install {' and '.join(missing)} first. Debian has Wine in the packages wine and wine64.")
-    rigs, runs = [Rig(options.cache, version) for version in options.pythons], {}
+    rig = Rig(options.cache)
     with tempfile.TemporaryDirectory(prefix="assent-windows-") as name, ThreadPoolExecutor(WORKERS) as pool:
         scratch = Path(name)
         copy(scratch / "units", "tests", "docs", "pyproject.toml")
-        steps = pool.submit(rigs[0].make_drive), pool.submit(install_for_node, rigs[0], scratch)
+        steps = pool.submit(rig.make_drive), pool.submit(install_for_node, rig, scratch)
         wheel = build_wheel(scratch)
         for step in steps:
             step.result()
-        for rig in rigs:
-            print(f"Python {rig.version}: installing {wheel.name}", flush=True)
-            rig.install(wheel)
-            for part in options.parts:
-                runs[f"Python {rig.version}, {part}"] = [
-                    pool.submit(play, rig, part, each, scratch) for each in batches(rig, part, rig is rigs[0])
-                ]
+        print(f"Installing {wheel.name}", flush=True)
+        rig.install(wheel)
+        runs = {
+            part: [pool.submit(play, rig, part, each, scratch) for each in batches(rig, part)]
+            for part in options.parts
+        }
     totals = {name: sum((each.result() for each in played), Counter()) for name, played in runs.items()}
     for name, counts in totals.items():
         print("FAILED" if counts["failed batches"] else "passed", f"{name}: {shown(counts)}")

@@ -25,7 +25,6 @@ WAIT_SECONDS = 120  # Wine starts a program slowly
 
 def pytest_addoption(parser):
     parser.addoption("--rig", type=Path, required=True)
-    parser.addoption("--windows-python", required=True)
 
 
 class Program:
@@ -122,6 +121,6 @@ def _ended(process):
 
 @pytest.fixture
 def user(pytestconfig, tmp_path, processes):
-    rig = Rig(pytestconfig.getoption("rig"), pytestconfig.getoption("windows_python"))
+    rig = Rig(pytestconfig.getoption("rig"))
     with ExitStack() as at_end:
         yield User(rig, tmp_path, at_end)

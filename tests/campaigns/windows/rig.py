@@ -23,6 +23,7 @@ from tests.project.tree import ROOT
 
 TOOLS = "pytest", "pytest-xdist", "hypothesis", "pydantic-settings", "gevent", "colorama"
 STEP_SECONDS = 900
+PYTHON = "3.15"
 PIP = "-m", "pip", "--quiet", "--disable-pip-version-check"
 
 
@@ -38,15 +39,15 @@ def on_windows(path: Path) -> str:
 
 
 class Rig:
-    """One version of Python. All versions share Wine's drive and Node.js."""
+    """Python, Node.js and Wine's drive."""
 
-    def __init__(self, folder: Path, version: str) -> None:
-        self.folder, self.version = folder.resolve(), version
-        self.home = self.folder / f"python{version}"
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder.resolve()
+        self.home = self.folder / f"python{PYTHON}"
         self.python, self.assent = self.home / "python.exe", self.home / "Scripts" / "assent.exe"
         self.node = self.folder / "node" / "node.exe"
         self.project = self.folder / "project"  # has the package for Node.js
-        self._wheels = self.folder / f"wheels{version}"
+        self._wheels = self.folder / f"wheels{PYTHON}"
 
     def _variables(self, prefix: Path) -> dict[str, str]:
         own = {name: text for name, text in os.environ.items() if not name.startswith(("ASSENT_", "PYT"))}
@@ -83,7 +84,7 @@ class Rig:
     def install(self, wheel: Path) -> None:
         """Makes Python anew, so that only the wheel's own requirements can have brought what it needs."""
         shutil.rmtree(self.home, ignore_errors=True)
-        fetch(self.home, f"python={self.version}", "pip")
+        fetch(self.home, f"python={PYTHON}", "pip")
         for name in ("lib", "bin"):  # micromamba lays pip out as on Linux, and `lib` would hide `Lib`
             shutil.rmtree(self.home / name, ignore_errors=True)
         bridge_wmi(self.home)
@@ -92,8 +93,6 @@ class Rig:
         offline = "install", "--no-index", "--no-compile", "--find-links", on_windows(self._wheels)
         with self.booted() as variables:
             python = partial(run, "wine", self.python, env=variables, cwd=self.folder)
-            if not (self.home / "Lib" / "site-packages" / "pip").exists():  # only 3.12 comes without it
-                python("-m", "ensurepip")  # which fails on 3.14, because Wine lacks CopyFile2
             python(*PIP, "--isolated", *offline, on_windows(wheel))
             python("-c", "import zoneinfo; zoneinfo.ZoneInfo('Europe/Berlin')")  # needs tzdata
             python(*PIP, "--isolated", *offline, *TOOLS)
@@ -104,9 +103,9 @@ class Rig:
         setup = configparser.ConfigParser()
         setup.read(ROOT / "setup.cfg")
         needed = map(Requirement, setup["options"]["install_requires"].strip().splitlines())
-        system = {"sys_platform": "win32", "python_version": self.version}
+        system = {"sys_platform": "win32", "python_version": PYTHON}
         names = [each.name for each in needed if not each.marker or each.marker.evaluate(system)]
-        target = "--platform", "win_amd64", "--python-version", self.version, "--only-binary", ":all:"
+        target = "--platform", "win_amd64", "--python-version", PYTHON, "--only-binary", ":all:"
         shutil.rmtree(self._wheels, ignore_errors=True)
         pins = "--constraint", ROOT / "constraints.txt"
         names += [*TOOLS, "cffi"]  # gevent needs that only on Windows

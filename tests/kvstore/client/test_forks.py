@@ -187,7 +187,7 @@ def test_an_asyncio_client_works_in_a_child_of_its_loop(cluster: FakeCluster) ->
 QUIET = """
 import os, sys, warnings
 from kvstore.client import Client
-warnings.filterwarnings("ignore", "This process .* is multi-threaded")  # from Python 3.12 on
+warnings.filterwarnings("ignore", "This process .* is multi-threaded")
 client = Client(sys.argv[1])
 client.put("/a", "1")
 held = client.lock("/lock").acquire()

@@ -32,7 +32,6 @@ def with_server(scenario, certificate=None, **options):
 def trusting(certificate: str = "") -> ssl.SSLContext:
     """What a client has: the authority, and perhaps a certificate of its own."""
     context = ssl.create_default_context(cafile=AUTHORITY)
-    context.verify_flags |= ssl.VERIFY_X509_STRICT  # as from Python 3.13 on
     context.set_alpn_protocols(["h2"])
     if certificate:
         context.load_cert_chain(CERTIFICATES / f"{certificate}.pem", CERTIFICATES / f"{certificate}.key")

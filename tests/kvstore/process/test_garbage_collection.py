@@ -12,7 +12,7 @@ import pytest
 from kvstore import protocol
 from kvstore.node import node
 from kvstore.node.store_applier import StoreApplier
-from kvstore.process.memory import COLLECT_AFTER, MADE_BETWEEN_COLLECTIONS, YoungCollector, slow_collector
+from kvstore.process.memory import COLLECT_AFTER, MADE_BETWEEN_COLLECTIONS, YoungCollector
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Committed
@@ -110,27 +110,8 @@ def test_a_look_is_short_while_a_snapshot_is_restored(looked_at: list[int]) -> N
     assert len(looked_at) > 5 and max(looked_at) <= MAX_OBJECTS, looked_at
 
 
-@pytest.mark.parametrize(
-    ("version", "is_free_threaded", "remedy"),
-    [
-        ((3, 13, 9), False, None),
-        ((3, 14, 0), False, "3.14.5 or newer"),
-        ((3, 14, 4), False, "3.14.5 or newer"),
-        ((3, 14, 5), False, None),
-        ((3, 15, 0), False, None),
-        ((3, 14, 5), True, "global interpreter lock"),
-    ],
-)
-def test_a_python_that_looks_at_old_objects_again_is_named(
-    version: tuple[int, ...], is_free_threaded: bool, remedy: str | None
-) -> None:
-    said = slow_collector(version, is_free_threaded=is_free_threaded)
-    assert said is None if remedy is None else said is not None and remedy in said
-
-
-@pytest.mark.parametrize(("minor", "is_free_threaded"), [(14, False), (13, True)])
 def test_a_node_says_at_its_start_that_its_python_is_slow(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, minor: int, is_free_threaded: bool
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     class GoesOn(Exception):
         """The start is as far as this test wants it."""
@@ -139,7 +120,7 @@ def test_a_node_says_at_its_start_that_its_python_is_slow(
         raise GoesOn
 
     monkeypatch.setattr(
-        node, "sys", SimpleNamespace(abiflags="t" * is_free_threaded, version_info=(3, minor, 0, "final", 0))
+        node, "sys", SimpleNamespace(abiflags="t")
     )
     monkeypatch.setattr(node, "ServiceManager", go_on)
     # These two change the process, which is that of all tests.

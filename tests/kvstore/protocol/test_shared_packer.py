@@ -9,7 +9,7 @@ from kvstore.protocol.transaction_encoding import encode_list
 
 
 def test_a_garbage_collection_that_lets_another_thread_encode_mixes_no_compares():
-    """Python 3.11 collects at any allocation, and a finalizer may then let other threads run."""
+    """Wherever Python collects, a finalizer may let other threads run."""
     ours, theirs = [Compare.value("/a", "=", "1")] * 50, [(7, b"/b")]
     right, meanwhile = (encode_list(ours), encode_list(theirs)), set()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, TypedDict
 
 import pytest
 from pydantic import (
@@ -17,7 +17,6 @@ from pydantic import (
     model_validator,
 )
 from pydantic_settings import BaseSettings
-from typing_extensions import TypedDict
 
 from kvstore.recipes.settings import CacheSource, InvalidSettings, _maker
 from kvstore.recipes.settings_errors import KeysConflict

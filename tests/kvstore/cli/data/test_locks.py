@@ -111,7 +111,7 @@ def test_a_command_runs_with_the_lock_and_its_exit_code_is_the_result(
 
 @pytest.mark.full
 def test_a_command_runs_although_warnings_are_errors(cluster: FakeCluster, monkeypatch) -> None:
-    """From Python 3.15 on, a fork beside threads raises its warning in the parent."""
+    """A fork beside threads raises its warning in the parent."""
     monkeypatch.setenv("PYTHONWARNINGS", "error")
     with started(cluster.endpoints, "lock", "/lock", "--", "sh", "-c", "exit 7") as process:
         assert ended(process, 7) == ""
