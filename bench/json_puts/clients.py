@@ -83,7 +83,7 @@ def leader_kills(opener: Opener, cluster: ProcessCluster) -> Figures:
             try:
                 calls.put(key)
                 done += 1
-            except (AssentError, plain_zeromq.Failed):
+            except AssentError, plain_zeromq.Failed:
                 failed += 1
         results.put((done, failed))
 

@@ -12,7 +12,7 @@ import zmq
 from tests.harness.process_cluster import ProcessCluster
 
 Figures = dict[str, float]  # by unit
-Requests = Generator[dict[str, Any], Any, None]  # of one caller, which is sent the answer to each
+Requests = Generator[dict[str, Any], Any]  # of one caller, which is sent the answer to each
 
 
 def processor_seconds(cluster: ProcessCluster) -> float:

@@ -175,7 +175,7 @@ def put_once(url: str, key: bytes, value: bytes, timeout_seconds: float) -> bool
     """Makes a put through the JSON gateway. Returns whether it was acknowledged."""
     try:
         call(url, "kv/put", {"key": encoded(key), "value": encoded(value)}, timeout_seconds)
-    except (OSError, ValueError, urllib.error.URLError):
+    except OSError, ValueError, urllib.error.URLError:
         return False
     return True
 

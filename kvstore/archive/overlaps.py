@@ -51,7 +51,7 @@ class Overlaps:
             if pair not in self._results:
                 try:
                     hashes = {each: hashes.get(each) or self._hashes(each) for each in pair}
-                except (DamagedArchive, FileMissing):
+                except DamagedArchive, FileMissing:
                     continue
                 index = first_difference(hashes[one], hashes[other], other.first_index - one.first_index)
                 self._results[pair] = None if index is None else Fork(other.first_index + index, one, other)

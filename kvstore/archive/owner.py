@@ -65,7 +65,7 @@ def read_record(storage: Storage) -> Record | None:
         fields = json.loads(storage.read(OWNER_NAME))
     except FileMissing:
         return None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     match fields:
         case {"format": int(version)} if version > FORMAT_VERSION:

@@ -48,7 +48,7 @@ def read_policy(storage: Storage) -> Policy:
             return policy
     except FileMissing:
         return Policy()
-    except (DamagedArchive, ValueError, LookupError, TypeError, RecursionError):
+    except DamagedArchive, ValueError, LookupError, TypeError, RecursionError:
         pass
     raise DamagedArchive(
         f"{storage.address}/{POLICY_NAME} is damaged, or of a later release. Delete it, and give the "

@@ -151,7 +151,7 @@ def _with_branches(ends: list[_Access], replay: Replay, revision: int) -> tuple[
         went_back = f"a later cluster went back to revision {before}"
         try:
             shared[before] = replay.settled_at(before).machine.applied_index
-        except (DamagedArchive, NoSuchMoment):
+        except DamagedArchive, NoSuchMoment:
             doubts.append(
                 f"{went_back}, and users and keys that it never had cannot be told from removed ones"
             )

@@ -32,7 +32,7 @@ def parse_time(text: str, now: datetime, zone: tzinfo | None = None, *, is_start
     """
     try:
         moment = _moment(" ".join(text.split()), now.astimezone(UTC), zone, is_start).astimezone(UTC)
-    except (OverflowError, OSError):
+    except OverflowError, OSError:
         raise ValueError("is too far away") from None
     if moment < _EPOCH:
         raise ValueError("is before 1970")

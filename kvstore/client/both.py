@@ -49,9 +49,7 @@ if TYPE_CHECKING:
 
     # The default lets programs annotate with a plain `Queue`, whichever client they have. Only that
     # fits the overload for `Never`, whose result may be awaited or not.
-    AnyClient = TypeVar(
-        "AnyClient", bound=Client | AsyncClient, covariant=True, default=Any
-    )
+    AnyClient = TypeVar("AnyClient", bound=Client | AsyncClient, covariant=True, default=Any)
     Blocking = TypeVar("Blocking", covariant=True)
     Awaited = TypeVar("Awaited", covariant=True)
     Written: TypeAlias = Callable[Concatenate[Any, Arguments], Result]

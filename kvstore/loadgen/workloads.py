@@ -150,6 +150,6 @@ class Gets:
         try:
             [found] = result[4]
             right = found[0] == key and len(found[1]) == self._value_bytes
-        except (IndexError, TypeError, ValueError):
+        except IndexError, TypeError, ValueError:
             right = False
         return None if right else "wrong_value"

@@ -249,7 +249,7 @@ def _reason(response: http.client.HTTPResponse) -> str:
         body = response.read(_MAX_ERROR_BYTES).decode(errors="replace")
         said = json.loads(body)
         text = said.get("message") or said.get("error")
-    except (OSError, ValueError, AttributeError, http.client.HTTPException):
+    except OSError, ValueError, AttributeError, http.client.HTTPException:
         text = None
     if response.status == 404 and not text:
         return (

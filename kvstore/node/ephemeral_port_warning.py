@@ -20,7 +20,7 @@ _USUAL = range(32_768, 61_000)  # if the system does not report its range
 def outgoing_ports() -> range:
     try:
         first, last = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return _USUAL
     return range(first, last + 1)
 

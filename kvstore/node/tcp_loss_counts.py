@@ -21,7 +21,7 @@ def tcp_segments() -> dict[str, object]:
             "tcp_sent_segments_total": tcp["OutSegs"],
             "tcp_resent_segments_total": max(0, tcp["RetransSegs"] - openings),
         }
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return {}
 
 

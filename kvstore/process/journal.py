@@ -19,7 +19,7 @@ def reads_standard_error() -> bool:
     """A child inherits the variable also if its output goes elsewhere, so the file has to be the same."""
     try:
         found = os.fstat(sys.stderr.fileno())
-    except (OSError, ValueError, AttributeError):  # it is closed, or is not a real file
+    except OSError, ValueError, AttributeError:  # it is closed, or is not a real file
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{found.st_dev}:{found.st_ino}"
 

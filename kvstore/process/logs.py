@@ -172,7 +172,7 @@ def _has_room(stream: TextIO) -> bool:
         poll = select.poll()
         poll.register(stream, select.POLLOUT)
         return bool(poll.poll(0))
-    except (OSError, ValueError, TypeError):  # it is closed, or is not a real file
+    except OSError, ValueError, TypeError:  # it is closed, or is not a real file
         return True
 
 

@@ -131,7 +131,7 @@ def _free_and_limit(directory: str, layout: _Layout, is_top: bool) -> tuple[int,
             with suppress(FileNotFoundError):
                 used -= int(_text(f"{directory}/{layout.kernel_cache}"))
         return limit - max(0, used), limit
-    except (FileNotFoundError, PermissionError, ValueError):
+    except FileNotFoundError, PermissionError, ValueError:
         return None  # the group is gone, or a sandbox shows only a part of it
 
 
@@ -139,7 +139,7 @@ def _zfs_cache(file: str) -> int:
     """Returns how much ZFS would give up. Linux does not count that as available."""
     try:
         figures = _text(file)
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return 0
     return max(0, _figure(figures, "size") - _figure(figures, "c_min"))
 

@@ -130,7 +130,7 @@ class CacheFile:
             prefix, revision, fresh_time, rows = msgpack.unpackb(body)
             items = {name: KeyValue(self._prefix + name, *rest) for name, *rest in rows}
             age_seconds = time.time() - fresh_time
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise ValueError("is damaged") from None
         if prefix != self._whole_prefix:
             raise ValueError(f"has the keys of {prefix!r}, not those of {self._whole_prefix!r}")

@@ -143,7 +143,7 @@ def is_sound(hello: Hello) -> bool:
         for endpoint in (hello.endpoint, hello.called, *hello.answers):
             check_address(endpoint)
         hello.configuration  # noqa: B018  # it raises for damaged bytes
-    except (MalformedFrame, CorruptConfiguration):
+    except MalformedFrame, CorruptConfiguration:
         return False
     return (
         hello.voters <= MAX_WANTED_VOTERS

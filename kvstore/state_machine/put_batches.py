@@ -60,7 +60,7 @@ def leading_puts(bodies: Sequence[bytes | None], tag_bytes: int = 0) -> list[byt
     commands = cast(list[bytes], bodies)
     try:
         beginnings = bytes(map(_first_bytes[tag_bytes], commands))
-    except (TypeError, IndexError):
+    except TypeError, IndexError:
         return []  # an entry has no command, or one that is too short
     run = commands[: len(beginnings) - len(beginnings.lstrip(_EIGHT_ITEMS))]
     if sum(map(len, run)) > MAX_RUN_BYTES:

@@ -45,6 +45,6 @@ def _end(line: bytes) -> bytes:
 def _parse(data: bytes) -> dict[str, object] | None:
     try:
         content = json.loads(data.decode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return content if isinstance(content, dict) else None

@@ -59,7 +59,7 @@ class _HeldFiles(OsFiles):
                 self._was_displaced = not os.path.samestat(
                     os.stat(self._absolute), os.fstat(self._descriptor)
                 )
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 self._was_displaced = True
             except OSError:
                 pass  # it says nothing about the place, and a failing disk fails the next write

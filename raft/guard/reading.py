@@ -64,7 +64,7 @@ class Reading:
             try:
                 for _ in zip(range(FORK_STEPS + 1), self._machine.scan()):
                     pass
-            except (Unstorable, MemoryError):
+            except Unstorable, MemoryError:
                 return False
         return self._machine.steps >= FORK_STEPS
 

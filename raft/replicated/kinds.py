@@ -78,7 +78,7 @@ def _moment(tag: int, cls: Any) -> Kind:
 def _zone_key(zone: ZoneInfo) -> list[str]:
     try:
         return [ZoneInfo(zone.key).key]
-    except (TypeError, LookupError):
+    except TypeError, LookupError:
         raise ValueError("it has a time zone from a file. Use ZoneInfo(key)") from None
 
 

@@ -311,7 +311,7 @@ class Reader:
 def _making(tag: str, step: Callable[..., Any], *arguments: Any) -> Any:
     try:
         return step(*arguments)
-    except (Outdated, MemoryError):
+    except Outdated, MemoryError:
         raise
     except Exception as error:  # of a default_factory, say. It must not pass for damage.
         raise Outdated(f"how to make a value of the type {tag!r}: {error!r}") from error

@@ -9,6 +9,6 @@ def files_with_secret(cluster):
     for file in files:
         try:
             found += [file] if SECRET in file.read_bytes() else []
-        except (IsADirectoryError, FileNotFoundError):  # a spare may have become a segment
+        except IsADirectoryError, FileNotFoundError:  # a spare may have become a segment
             continue
     return found

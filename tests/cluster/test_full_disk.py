@@ -177,7 +177,7 @@ def test_a_write_that_fails_ends_the_process_and_nothing_is_acknowledged_after_i
                 try:
                     client.put(key, VALUE, timeout_seconds=3)
                     acknowledged.append(key)
-                except (MaybeApplied, NotApplied):
+                except MaybeApplied, NotApplied:
                     unknown.append(key)
                     break
         assert node.wait(10) == exit_codes.DISK_FAILED

@@ -32,7 +32,7 @@ class Site:
             connection.request("GET", path)
             reply = connection.getresponse()
             return reply.status, reply.read().decode()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return 0, ""
         finally:
             connection.close()

@@ -108,5 +108,5 @@ def test_a_command_that_is_mentioned_exists(parse, call):
     words = [PLACEHOLDERS.get(word, word) for word in shlex.split(call.removesuffix("…"))]
     try:
         parse(words)
-    except (click.MissingParameter, click.BadOptionUsage, CommandMissing):
+    except click.MissingParameter, click.BadOptionUsage, CommandMissing:
         pass

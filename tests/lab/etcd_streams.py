@@ -150,7 +150,7 @@ class EtcdLease:
             try:
                 with self._channel.stream(f"{LEASE}KeepAlive", etcd.LeaseKeepAliveResponse) as stream:
                     await self._renew(stream)
-            except (OutcomeUnknown, NoLeader, Overloaded):
+            except OutcomeUnknown, NoLeader, Overloaded:
                 await asyncio.sleep(AGAIN_SECONDS)
             except Exception as error:
                 self._error = error

@@ -139,7 +139,7 @@ def _kill_session(process: subprocess.Popen[bytes]) -> None:
 def _is_in_session(pid: int, session: int) -> bool:
     try:
         return os.getsid(pid) == session and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
-    except (OSError, psutil.Error):
+    except OSError, psutil.Error:
         return False
 
 

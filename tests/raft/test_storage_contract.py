@@ -118,7 +118,7 @@ def test_a_mistake_is_found(mistake: str) -> None:
         storage = Broken(mistake)
         try:
             check(lambda storage=storage: storage)  # type: ignore[misc]
-        except (ContractBroken, AssertionError, KeyError):
+        except ContractBroken, AssertionError, KeyError:
             found += 1
     assert found, mistake
 

@@ -200,7 +200,7 @@ def _why_silent(endpoint: str, seconds: float) -> str:
     place = parse_endpoint(address)
     try:
         _connect(place.path or (place.host.strip("[]"), place.port), seconds / 2)
-    except (ConnectionRefusedError, FileNotFoundError):
+    except ConnectionRefusedError, FileNotFoundError:
         return "nothing listens there"
     except TimeoutError:
         return "the machine does not answer, or a firewall is in the way"

@@ -164,7 +164,7 @@ def end(invocation: Invocation, name: str, due: str | None, is_all: bool) -> Non
 def _due_time(text: str) -> datetime:
     try:
         return datetime.fromisoformat(text).astimezone()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise click.BadParameter(
             f"{text!r} is no time like 2026-05-07T03:30:00Z", param_hint="--due"
         ) from None

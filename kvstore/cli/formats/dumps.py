@@ -51,7 +51,7 @@ def lacks_only_flags(tree: Any) -> bool:
         return False
     try:
         return items_of_dump([{"flags": 0, "Flags": 0, **row} for row in tree], "/") is not None
-    except (TreeError, UnicodeEncodeError):
+    except TreeError, UnicodeEncodeError:
         return False
 
 
@@ -125,7 +125,7 @@ def _is_table_of(rows: Any, names: Sequence[str]) -> bool:
 def _decoded(text: Any, where: Any) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError, TypeError):
+    except binascii.Error, ValueError, TypeError:
         raise TreeError(str(where), "it is not Base64") from None
 
 

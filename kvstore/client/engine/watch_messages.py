@@ -68,7 +68,7 @@ class Messages:
         try:
             topic, header_part, events_part = parts
             header, batches = _decode(topic, header_part, events_part)
-        except (MalformedFrame, ValueError):
+        except MalformedFrame, ValueError:
             self._counters["malformed_stream_messages"] += 1
             return
         if header.epoch == NO_EPOCH:
@@ -87,7 +87,7 @@ class Messages:
         try:
             _, header_part, positions_part = parts
             revision, positions = watch_frames.decode_pulse(header_part, positions_part)
-        except (MalformedFrame, ValueError):
+        except MalformedFrame, ValueError:
             self._counters["malformed_stream_messages"] += 1
             return
         subscriber.heard_at, subscriber.revision = now, max(subscriber.revision, revision)
@@ -106,7 +106,7 @@ class Messages:
         try:
             _, event_part = parts
             event = watch_frames.decode_cluster_event(event_part)
-        except (MalformedFrame, ValueError):
+        except MalformedFrame, ValueError:
             self._counters["malformed_stream_messages"] += 1
             return
         stream.heard_at, stream.is_live = now, True
@@ -116,7 +116,7 @@ class Messages:
         try:
             _, note = parts
             revisions = watch_frames.decode_users_note(note)
-        except (MalformedFrame, ValueError):
+        except MalformedFrame, ValueError:
             self._counters["malformed_stream_messages"] += 1
             return
         self._on_users(*revisions)

@@ -186,7 +186,7 @@ class SharedHold(ABC):
                 if claims and contender.is_in_line and (yield Finish(claims[0])).succeeded:
                     yield leave()
             raise
-        except (NotApplied, GeneratorExit):
+        except NotApplied, GeneratorExit:
             raise
         except BaseException:
             try:

@@ -71,7 +71,7 @@ class BlockReader:
         """Returns the fields in order. A bad block ends the connection: no later block could be decoded."""
         try:
             return self._read(block)
-        except (IndexError, HPACKError):
+        except IndexError, HPACKError:
             raise ConnectionFault(ErrorCode.COMPRESSION_ERROR, "header block not understood") from None
 
     def _read(self, block: bytes) -> list[Field]:

@@ -126,7 +126,7 @@ async def read_body(request: Request, most_bytes: int) -> Given:
             if len(body) > most_bytes:
                 raise Refusal(413, "bad", f"the request has more than {most_bytes} bytes")
         fields = json.loads(body)
-    except (ClientDisconnect, RecursionError, ValueError):
+    except ClientDisconnect, RecursionError, ValueError:
         fields = None
     if not isinstance(fields, dict):
         raise ValueError("the body must be a JSON object")

@@ -133,7 +133,7 @@ class Sessions:
         """
         try:
             return await self._confirmed(token, FROM_LEADER if only_reads else SURELY)
-        except (RequestRefused, Unreachable):
+        except RequestRefused, Unreachable:
             if not only_reads:
                 raise
             return await self._confirmed(token, FROM_ANY_NODE)

@@ -136,14 +136,14 @@ async def _count_pathless(reader: PastReader, revision: int) -> int:
     counts = (reader.range(span, revision=revision, count_only=True) for span in PATHLESS)
     try:
         return sum(page.count for page in await asyncio.gather(*counts))
-    except (PermissionDenied, Compacted):  # a kept root has only the keys of paths
+    except PermissionDenied, Compacted:  # a kept root has only the keys of paths
         return 0
 
 
 async def _count_below(reader: PastReader, key: bytes, revision: int) -> int:
     try:
         return (await reader.range(key_prefix(key + b"/"), revision=revision, count_only=True)).count
-    except (PermissionDenied, TooLarge):  # the longest keys have none below them
+    except PermissionDenied, TooLarge:  # the longest keys have none below them
         return 0
 
 

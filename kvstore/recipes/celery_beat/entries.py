@@ -70,7 +70,7 @@ def doubts_about(entry: Any, app: Any) -> list[str]:
         now = when.maybe_make_aware(when.now())
         try:
             theirs = now.astimezone(UTC) + when.remaining_estimate(now)
-        except (RuntimeError, ValueError):  # Celery gives up on some rare dates
+        except RuntimeError, ValueError:  # Celery gives up on some rare dates
             return doubts
         ours = datetime.fromtimestamp(Timetable(text, zone).after(int(now.timestamp()) * 1000) / 1000, UTC)
         if abs(ours - theirs) > _CLOSE:

@@ -255,7 +255,7 @@ def claim(
     )
     try:
         held = yield Do(held.acquire)
-    except (HeldByAnother, NotHeld):
+    except HeldByAnother, NotHeld:
         return None
     try:
         return Run(client, seen.path, held, max_seconds)

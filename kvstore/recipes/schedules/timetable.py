@@ -143,7 +143,7 @@ def _zone(name: str) -> tzinfo:
 
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(
             f"{name!r} is no time zone that this machine knows: give a name such as 'Europe/Berlin', "
             "or install the package tzdata"

@@ -121,7 +121,7 @@ class ChildCommand:
 
         try:
             wait()
-        except (SystemExit, KeyboardInterrupt):
+        except SystemExit, KeyboardInterrupt:
             if kind is not KeyboardInterrupt:  # only a second Ctrl-C skips the grace
                 wait()
             raise

@@ -61,7 +61,7 @@ class TerminalLoan:
                 if restores_modes:
                     termios.tcsetattr(terminal, termios.TCSANOW, self._modes)
             return has_it
-        except (OSError, termios.error):
+        except OSError, termios.error:
             return False  # the terminal has hung up
         finally:
             os.close(terminal)

@@ -46,7 +46,7 @@ class Root:
 
 
 # Stands in for the image python:3.15-slim, which only a registry has.
-BASE = Root("base", "trixie", (*_BASICS), (_PIP, _APT, NEWER_PYTHON))
+BASE = Root("base", "trixie", _BASICS, (_PIP, _APT, NEWER_PYTHON))
 ENGINE = Root("engine", "trixie", (*_TOOLS, *_DOCKER, "etcd-client"))
 SYSTEMD_257 = Root("systemd-257", "trixie", (*_MACHINE, "etcd-client"))
 SYSTEMD_247 = Root("systemd-247", "bullseye", _MACHINE)

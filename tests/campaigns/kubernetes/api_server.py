@@ -157,7 +157,7 @@ class Caller:
             self._connection.request(method, path, None if body is None else json.dumps(body), _HEADERS)
             response = self._connection.getresponse()
             answer: dict[str, Any] = json.loads(response.read())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._connection.close()
             raise
         if response.status >= 300:

@@ -60,7 +60,7 @@ def ask(path, page="/"):
             time.sleep(0.05)  # keeps this worker busy, so that others get the other requests
             connection.sendall(f"GET {page} HTTP/1.0\r\n\r\n".encode())
             answer = connection.makefile("rb").read()
-        except (ConnectionError, FileNotFoundError):
+        except ConnectionError, FileNotFoundError:
             time.sleep(0.05)
             return None
     assert not answer or b" 200 OK" in answer, answer

@@ -128,7 +128,7 @@ def test_a_backup_of_which_a_call_failed_is_not_said_to_be_saved(tmp_path: Path,
         begun = len(files.disk.calls)
         try:
             save(path, files)
-        except (StorageFailed, OSError):
+        except StorageFailed, OSError:
             assert content(path) in (file_bytes(), old)
         else:
             assert len(files.disk.calls) - begun <= number, "a call failed, and nobody heard of it"

@@ -22,7 +22,7 @@ class PretendedSystemd:
         while True:
             try:
                 lines += self._socket.recv(4096).decode().split("\n")
-            except (BlockingIOError, TimeoutError):
+            except BlockingIOError, TimeoutError:
                 return lines
             self._socket.settimeout(0.0)
 

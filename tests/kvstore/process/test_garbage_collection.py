@@ -119,9 +119,7 @@ def test_a_node_says_at_its_start_that_its_python_is_slow(
     def go_on(_environment: object) -> None:
         raise GoesOn
 
-    monkeypatch.setattr(
-        node, "sys", SimpleNamespace(abiflags="t")
-    )
+    monkeypatch.setattr(node, "sys", SimpleNamespace(abiflags="t"))
     monkeypatch.setattr(node, "ServiceManager", go_on)
     # These two change the process, which is that of all tests.
     monkeypatch.setattr(node, "within_open_files", lambda limits: limits)

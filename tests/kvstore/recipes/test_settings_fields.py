@@ -155,7 +155,7 @@ def test_keys_give_what_the_environment_gives(drawn, options):
     with patch.dict(os.environ, variables, clear=True):
         try:
             wanted = model()
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return  # keys may say more than variables
     paths = {"/".join(path[1:]): text for path, text in texts.items()}
     with patch.dict(os.environ, clear=True):

@@ -152,7 +152,7 @@ def test_children_find_the_replica_that_differs(tmp_path):
 
 def test_strict_warnings_do_not_raise_after_the_fork(monkeypatch):
     def fork(fork=os.fork):
-        """Python warns of a fork beside threads."""
+        """As Python does beside threads."""
         if pid := fork():
             text = f"This process (pid={HERE}) is multi-threaded, use of fork() may lead to deadlocks"
             warnings.warn(text, DeprecationWarning, stacklevel=2)

@@ -192,7 +192,7 @@ class Holder(Program):
         self._judge.waiting.append(attempt)
         try:
             outcome = yield from self._hold(attempt, lease, seconds_left)
-        except (HeldByAnother, NotHeld):
+        except HeldByAnother, NotHeld:
             self._counts["recipe wait given up"] += 1
         finally:
             lease.is_kept = False

@@ -110,7 +110,7 @@ def test_only_operators_see_the_names_in_alarms(world: World, site: Site) -> Non
 def test_a_proxy_is_known_at_a_socket_for_both_families(world: World, proxy: str) -> None:
     try:
         listener = socket.create_server(("::ffff:127.0.0.1", 0), family=socket.AF_INET6, dualstack_ipv6=True)
-    except (OSError, ValueError):  # without IPv6, the mapped form must name the same proxy
+    except OSError, ValueError:  # without IPv6, the mapped form must name the same proxy
         listener = socket.create_server(("127.0.0.1", 0))
     with world.site(proxies=[proxy], needs_https=True, listener=listener) as site:
         assert site.browser(headers={"x-forwarded-proto": "https"}).log_in("ann").status == 200
