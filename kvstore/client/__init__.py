@@ -20,9 +20,6 @@ Their methods return the other classes here. Each error of Assent is an `AssentE
 
 from __future__ import annotations
 
-from importlib import import_module
-from typing import TYPE_CHECKING
-
 from kvstore.client.errors import (
     ClusterMismatch,
     ConditionFailed,
@@ -106,44 +103,41 @@ from kvstore.errors import (
     ValueProvided,
     WatchRangeEmpty,
 )
-
-if TYPE_CHECKING:
-    from kvstore.backup.backup_file import BackupRefused
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.aio.leases import AsyncLease
-    from kvstore.client.aio.locks import AsyncElection, AsyncLeadership, AsyncLock
-    from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
-    from kvstore.client.blocking.client import Client
-    from kvstore.client.blocking.leases import Lease
-    from kvstore.client.blocking.locks import Election, Leadership, Lock
-    from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
-    from kvstore.client.history.methods import History
-    from kvstore.client.history.past import Past
-    from kvstore.client.history_results import (
-        Applied,
-        KeptPath,
-        KeyChange,
-        Log,
-        LogEntry,
-        Plan,
-        Purged,
-        Skipped,
-        Stamp,
-    )
-    from kvstore.client.ops.atomic import Attempt
-    from kvstore.client.ops.cluster import Cluster
-    from kvstore.client.ops.paths import AmbiguousPath
-    from kvstore.client.ops.quotas import ChildUsage, Quota, Quotas, Usage
-    from kvstore.client.ops.txn import Compare, Operation, Txn, TxnResult
-    from kvstore.client.ops.users import UserChange, UserList, Users
-    from kvstore.client.range_results import Child, ChildrenResult, RangeResult
-    from kvstore.protocol.admin import Member, Membership
-    from kvstore.protocol.clients import ClientLoad, NodeClients, PathLoad, UserLoad
-    from kvstore.protocol.users import Limits, Right, User, UserKey
-    from kvstore.protocol.watch import ClusterEvent
-    from kvstore.system.key_files import KeyFileUnusable
-
-    Watch = BlockingWatch  # beside AsyncWatch, as Lock is beside AsyncLock
+lazy from kvstore.backup.backup_file import BackupRefused
+lazy from kvstore.client.aio.client import AsyncClient
+lazy from kvstore.client.aio.leases import AsyncLease
+lazy from kvstore.client.aio.locks import AsyncElection, AsyncLeadership, AsyncLock
+lazy from kvstore.client.aio.watch import AsyncClusterWatch, AsyncWatch
+lazy from kvstore.client.blocking.client import Client
+lazy from kvstore.client.blocking.leases import Lease
+lazy from kvstore.client.blocking.locks import Election, Leadership, Lock
+lazy from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch
+lazy from kvstore.client.blocking.watch import BlockingWatch as Watch  # the twin of AsyncWatch
+lazy from kvstore.client.history.methods import History
+lazy from kvstore.client.history.past import Past
+lazy from kvstore.client.history_results import (
+    Applied,
+    KeptPath,
+    KeyChange,
+    Log,
+    LogEntry,
+    Plan,
+    Purged,
+    Skipped,
+    Stamp,
+)
+lazy from kvstore.client.ops.atomic import Attempt
+lazy from kvstore.client.ops.cluster import Cluster
+lazy from kvstore.client.ops.paths import AmbiguousPath
+lazy from kvstore.client.ops.quotas import ChildUsage, Quota, Quotas, Usage
+lazy from kvstore.client.ops.txn import Compare, Operation, Txn, TxnResult
+lazy from kvstore.client.ops.users import UserChange, UserList, Users
+lazy from kvstore.client.range_results import Child, ChildrenResult, RangeResult
+lazy from kvstore.protocol.admin import Member, Membership
+lazy from kvstore.protocol.clients import ClientLoad, NodeClients, PathLoad, UserLoad
+lazy from kvstore.protocol.users import Limits, Right, User, UserKey
+lazy from kvstore.protocol.watch import ClusterEvent
+lazy from kvstore.system.key_files import KeyFileUnusable
 
 __all__ = [
     "Alarm",
@@ -280,54 +274,3 @@ __all__ = [
     "WatchBatch",
     "WatchRangeEmpty",
 ]
-
-# The same names as for type checkers above, by their modules.
-_LAZY = {
-    "kvstore.backup.backup_file": ("BackupRefused",),
-    "kvstore.client.aio.client": ("AsyncClient",),
-    "kvstore.client.aio.leases": ("AsyncLease",),
-    "kvstore.client.aio.locks": ("AsyncElection", "AsyncLeadership", "AsyncLock"),
-    "kvstore.client.aio.watch": ("AsyncClusterWatch", "AsyncWatch"),
-    "kvstore.client.blocking.client": ("Client",),
-    "kvstore.client.blocking.leases": ("Lease",),
-    "kvstore.client.blocking.locks": ("Election", "Leadership", "Lock"),
-    "kvstore.client.blocking.watch": ("BlockingClusterWatch", "BlockingWatch"),
-    "kvstore.client.history.methods": ("History",),
-    "kvstore.client.history.past": ("Past",),
-    "kvstore.client.history_results": (
-        "Applied",
-        "KeptPath",
-        "KeyChange",
-        "Log",
-        "LogEntry",
-        "Plan",
-        "Purged",
-        "Skipped",
-        "Stamp",
-    ),
-    "kvstore.client.ops.atomic": ("Attempt",),
-    "kvstore.client.ops.cluster": ("Cluster",),
-    "kvstore.client.ops.paths": ("AmbiguousPath",),
-    "kvstore.client.ops.quotas": ("ChildUsage", "Quota", "Quotas", "Usage"),
-    "kvstore.client.ops.txn": ("Compare", "Operation", "Txn", "TxnResult"),
-    "kvstore.client.ops.users": ("UserChange", "UserList", "Users"),
-    "kvstore.client.range_results": ("Child", "ChildrenResult", "RangeResult"),
-    "kvstore.system.key_files": ("KeyFileUnusable",),
-    "kvstore.protocol.admin": ("Member", "Membership"),
-    "kvstore.protocol.clients": ("ClientLoad", "NodeClients", "PathLoad", "UserLoad"),
-    "kvstore.protocol.users": ("Limits", "Right", "User", "UserKey"),
-    "kvstore.protocol.watch": ("ClusterEvent",),
-}
-
-
-def __getattr__(name: str) -> object:
-    defined = "BlockingWatch" if name == "Watch" else name
-    for module, names in _LAZY.items():
-        if defined in names:
-            found = globals()[name] = getattr(import_module(module), defined)  # the next use finds it there
-            return found
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
