@@ -17,7 +17,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from actors.authenticated_connections import HANDLE, HANDLE_BYTES
 from actors.connection_permissions import AskLater, Guard
@@ -25,7 +25,6 @@ from actors.drop_counters import Counters
 from actors.errors import EndpointUnusable
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
 
-Item = TypeVar("Item")
 _MAX_WAITING = 1000  # frames that the guard cannot judge yet; then the oldest is lost
 
 
@@ -409,13 +408,13 @@ class MemoryTransport:
             self._arrive(port, (b"", b"\0" + topic))
 
 
-def _take_all(queue: deque[Item]) -> list[Item]:
+def _take_all[Item](queue: deque[Item]) -> list[Item]:
     taken = list(queue)
     queue.clear()
     return taken
 
 
-def _drain(queue: deque[tuple[Item, bytes]], limits: TransportLimits) -> list[tuple[Item, bytes]]:
+def _drain[Item](queue: deque[tuple[Item, bytes]], limits: TransportLimits) -> list[tuple[Item, bytes]]:
     taken: list[tuple[Item, bytes]] = []
     taken_bytes = 0
     while queue and len(taken) < limits.drain_frames and taken_bytes < limits.drain_bytes:

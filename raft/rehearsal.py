@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any, Generic, Self, TypeVar, cast, overload
+from typing import Any, Self, cast, overload
 
 from actors import ManualClock, MemoryFrame, MemoryNetwork
 from raft.core.entries import NodeId
@@ -30,10 +30,8 @@ STOP_SECONDS = 0.1  # until a follower has applied what is committed
 # The longest delay of a frame. Later frames overtake it.
 MAX_DELAY_SECONDS = 0.05
 
-Machine = TypeVar("Machine", bound=StateMachine | Replicated)
 
-
-class Rehearsal(Generic[Machine]):
+class Rehearsal[Machine: StateMachine | Replicated]:
     """A cluster of replicas n1, n2, …; owned by one test, which may change the public fields at any time.
 
     `make_machine` returns a state machine, or an object of a Replicated class. For the latter, a step raises

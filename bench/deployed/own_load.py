@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 from kvstore.client import AssentError, AsyncClient, AsyncLease, Compare, Operation
 
@@ -22,7 +22,6 @@ PATIENCE_SECONDS = 90.0
 FLEET_TTL_SECONDS = 10
 ATTEMPT_SECONDS = 5.0  # of a fleet's program to register
 KEYS_IN_FILL = 64  # of one transaction
-Result = TypeVar("Result")
 
 
 class WrongAnswer(Exception):
@@ -118,7 +117,7 @@ class Load:
         self.stopping.set()
 
 
-async def insist(attempt: Callable[[], Awaitable[Result]]) -> Result:
+async def insist[Result](attempt: Callable[[], Awaitable[Result]]) -> Result:
     while True:
         try:
             return await attempt()

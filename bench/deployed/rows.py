@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
-Side: TypeAlias = Literal["assent", "etcd", "other"]  # "other" is another version of Assent
-Protocol: TypeAlias = Literal["etcd", "own"]
+type Side = Literal["assent", "etcd", "other"]  # "other" is another version of Assent
+type Protocol = Literal["etcd", "own"]
 
 
 @dataclass(slots=True, frozen=True)

@@ -9,11 +9,11 @@ from __future__ import annotations
 import reprlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.base.durations import seconds_of
 
-Seconds: TypeAlias = float | str | timedelta
+type Seconds = float | str | timedelta
 
 _SECONDS: Final = 'a number of seconds, a timedelta, or a text such as "5m"'
 

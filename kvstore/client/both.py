@@ -26,18 +26,15 @@ from typing import (
     Concatenate,
     Generic,
     Never,
-    ParamSpec,
     Protocol,
-    TypeAlias,
     TypeVar,
     overload,
 )
 
 from kvstore.client.fork import notice_fork
-from kvstore.client.steps import Result, Steps
+from kvstore.client.steps import Steps
 
-Arguments = ParamSpec("Arguments")
-Run: TypeAlias = "Callable[[Steps[Any], Seconds | None], Any]"
+type Run = Callable[[Steps[Any], Seconds | None], Any]
 
 if TYPE_CHECKING:
     from asyncio import Future
@@ -50,11 +47,9 @@ if TYPE_CHECKING:
     # The default lets programs annotate with a plain `Queue`, whichever client they have. Only that
     # fits the overload for `Never`, whose result may be awaited or not.
     AnyClient = TypeVar("AnyClient", bound=Client | AsyncClient, covariant=True, default=Any)
-    Blocking = TypeVar("Blocking", covariant=True)
-    Awaited = TypeVar("Awaited", covariant=True)
-    Written: TypeAlias = Callable[Concatenate[Any, Arguments], Result]
+    type Written[**Arguments, Result] = Callable[Concatenate[Any, Arguments], Result]
 
-    class Method(Protocol[Arguments, Blocking, Awaited]):
+    class Method[**Arguments, Blocking, Awaited](Protocol):
         """What type checkers take a decorated function for: its result depends on the client."""
 
         @overload
@@ -77,44 +72,48 @@ if TYPE_CHECKING:
     class CarryOut(Protocol):
         """The `lowlevel.run` of either client, as a method under `@coroutine` sees it."""
 
-        def __call__(self, steps: Steps[Result], timeout_seconds: Seconds | None, /) -> Result: ...
+        def __call__[Result](self, steps: Steps[Result], timeout_seconds: Seconds | None, /) -> Result: ...
 
-    def future(method: Written[Arguments, Result]) -> Method[Arguments, Result, Future[Result]]: ...
+    def future[**Arguments, Result](
+        method: Written[Arguments, Result],
+    ) -> Method[Arguments, Result, Future[Result]]: ...
 
-    def coroutine(
+    def coroutine[**Arguments, Result](
         method: Written[Arguments, Result],
     ) -> Method[Arguments, Result, Coroutine[Any, Any, Result]]: ...
 
-    def iterator(
+    def iterator[**Arguments, Result](
         method: Written[Arguments, Iterator[Result]],
     ) -> Method[Arguments, Iterator[Result], AsyncIterator[Result]]: ...
 
     @overload
-    def twin(
+    def twin[**Arguments](
         method: Written[Arguments, client.BlockingWatch],
     ) -> Method[Arguments, client.BlockingWatch, client.AsyncWatch]: ...
 
     @overload
-    def twin(
+    def twin[**Arguments](
         method: Written[Arguments, client.BlockingClusterWatch],
     ) -> Method[Arguments, client.BlockingClusterWatch, client.AsyncClusterWatch]: ...
 
     @overload
-    def twin(
+    def twin[**Arguments](
         method: Written[Arguments, client.Lease],
     ) -> Method[Arguments, client.Lease, client.AsyncLease]: ...
 
     @overload
-    def twin(method: Written[Arguments, client.Lock]) -> Method[Arguments, client.Lock, client.AsyncLock]: ...
+    def twin[**Arguments](
+        method: Written[Arguments, client.Lock],
+    ) -> Method[Arguments, client.Lock, client.AsyncLock]: ...
 
     @overload
-    def twin(
+    def twin[**Arguments](
         method: Written[Arguments, client.Election],
     ) -> Method[Arguments, client.Election, client.AsyncElection]: ...
 
     def twin(method: Any) -> Any: ...
 
-    def leading(
+    def leading[**Arguments](
         method: Written[Arguments, client.Leadership],
     ) -> Method[Arguments, client.Leadership, Entering[client.AsyncLeadership]]: ...
 
@@ -127,7 +126,7 @@ else:
     future = coroutine = iterator = twin = leading = _unchanged
 
 
-class OfClient(Generic[AnyClient]):
+class OfClient(Generic[AnyClient]):  # noqa: UP046 (all classes share its bound and default)
     """A client, or an object that belongs to one. Its type says which of the two clients that is."""
 
     __slots__ = ()
@@ -147,7 +146,7 @@ class Commands(OfClient[AnyClient]):
         return self._carry_out(steps, options.get("timeout_seconds"))
 
 
-def steps(
+def steps[**Arguments, Result](
     method: Written[Arguments, Steps[Result]],
 ) -> Method[Arguments, Result, Coroutine[Any, Any, Result]]:
     """Has the client carry out the steps that the method yields or returns.
@@ -164,7 +163,9 @@ def steps(
     return run  # type: ignore[return-value]  # a function is bound as a Method is
 
 
-def enterable(method: Written[Arguments, Steps[Result]]) -> Method[Arguments, Result, Entering[Result]]:
+def enterable[**Arguments, Result](
+    method: Written[Arguments, Steps[Result]],
+) -> Method[Arguments, Result, Entering[Result]]:
     """Is `steps` for a method whose result has a `with` block."""
     run: Any = steps(method)
 
@@ -176,7 +177,7 @@ def enterable(method: Written[Arguments, Steps[Result]]) -> Method[Arguments, Re
     return enter  # type: ignore[return-value]
 
 
-class Entering(Coroutine[Any, Any, Result]):
+class Entering[Result](Coroutine[Any, Any, Result]):
     """A coroutine whose result has a block: `await queue.take()`, or `async with queue.take() as job`."""
 
     __slots__ = ("_coroutine", "_entered")

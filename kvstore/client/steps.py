@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
     from kvstore.client.arguments import Seconds
@@ -92,6 +92,5 @@ class CustomStep(ABC):
     async def wait(self) -> Any: ...
 
 
-Result = TypeVar("Result")
-Step: TypeAlias = "Call | Ask | Begin | Send | Finish | Sleep | Change | CustomStep"
-Steps: TypeAlias = Generator[Step, Any, Result]
+type Step = Call | Ask | Begin | Send | Finish | Sleep | Change | CustomStep
+type Steps[Result] = Generator[Step, Any, Result]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from actors.envelopes import split_envelope
 from actors.outflow import Outflow
@@ -28,7 +28,6 @@ PERIODS: Final = 5  # rates are averages over this many
 MAX_NAMED_USERS: Final = 32  # have series of their own in the metrics
 OTHERS: Final = "(others)"
 
-Key = TypeVar("Key")
 Counts = tuple[int, int, int, int, int]
 """Reads, writes, received bytes, sent bytes and refused requests."""
 
@@ -229,6 +228,6 @@ class Callers:
         return found, max(PERIOD_SECONDS, now - (self._periods[0][0] if self._periods else self._began_at))
 
 
-def add_counts(sums: dict[Key, list[int]], key: Key, counts: Iterable[int]) -> None:
+def add_counts[Key](sums: dict[Key, list[int]], key: Key, counts: Iterable[int]) -> None:
     known = sums.get(key)
     sums[key] = list(counts) if known is None else [one + other for one, other in zip(known, counts)]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from kvstore.client import Alarm
 
-Key: TypeAlias = tuple[str, str]  # the name and the subject of an alarm
+type Key = tuple[str, str]  # the name and the subject of an alarm
 
 
 class ToldAlarm(NamedTuple):

@@ -7,7 +7,7 @@ been silent, and decides how soon a finding is worth showing. Pure: knows the cl
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.base.codes import BEHIND_TEXT
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 # Reasons for a node to stop serving that only an operator can resolve.
 DISPUTES: Final = ("contradicted", "displaced")
 
-Hearing: TypeAlias = Mapping[str, Mapping[str, int]]
+type Hearing = Mapping[str, Mapping[str, int]]
 """The metric `peer_reachable` of each node that the caller trusts: 0 for a member that it does not hear."""
 
 

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import zmq
 
@@ -33,7 +33,7 @@ from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, O
 if TYPE_CHECKING:
     from kvstore.system.key_files import ClientKeys
 
-LoadKind: TypeAlias = Literal["put", "get", "local-get"]
+type LoadKind = Literal["put", "get", "local-get"]
 KINDS: Final[tuple[LoadKind, ...]] = ("put", "get", "local-get")
 
 MAX_CONNECTIONS: Final = 10_000

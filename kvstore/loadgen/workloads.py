@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 import zmq
 
@@ -17,7 +17,7 @@ from kvstore import protocol
 
 VALUES: Final = 64
 
-Operation: TypeAlias = tuple[float, bytes, bytes]
+type Operation = tuple[float, bytes, bytes]
 """When it was first sent, its body, and its key."""
 
 

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import groupby, islice, pairwise, repeat
 from operator import attrgetter, itemgetter
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from kvstore.base.plural import counted
 from kvstore.client.ops.packing import pieces_of
@@ -41,8 +41,6 @@ _PARKING: Final = 0x7061726B
 _OWNER_BITS: Final = 20  # the next bits of that id: a hash of Mirror.owner, which names the source
 _PLACES: Final = 1 << (32 - _OWNER_BITS)  # how many parking leases the copies from one source can have
 _PARKING_SECONDS: Final = 365 * 86_400
-
-Item = TypeVar("Item")
 
 
 class Put(NamedTuple):
@@ -351,14 +349,14 @@ class KeyLost(Exception):
     """A put without a value found no key, or no lease: one of them has ended since the comparison."""
 
 
-def requests_of(items: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[list[Item]]:
+def requests_of[Item](items: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[list[Item]]:
     """Splits items into lists that fit into one request. A very large item is alone in its list."""
     return pieces_of(
         items, lambda item: size_of(item) + _OPERATION_BYTES, most_writes=BATCH_KEYS, most_bytes=BATCH_BYTES
     )
 
 
-def chunks(items: Iterable[Item]) -> Iterator[list[Item]]:
+def chunks[Item](items: Iterable[Item]) -> Iterator[list[Item]]:
     """Splits items, each of which needs a call of its own, into lists that are sent together."""
     rest = iter(items)
     return iter(lambda: list(islice(rest, _CHUNK_CALLS)), [])

@@ -13,11 +13,9 @@ import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.base.copyable_error import CopyableError
-
-Result = TypeVar("Result")
 
 COST: Final = 1 << 14, 8, 5  # n, r and p of scrypt, as OWASP advises for 16 MiB
 AT_ONCE: Final = 2  # passwords that are hashed side by side
@@ -116,7 +114,7 @@ class PasswordThreads:
         if self._waiting >= self._most_waiting:
             raise self._refusal()
 
-    async def run(self, work: Callable[..., Result], *arguments: Any) -> Result:
+    async def run[Result](self, work: Callable[..., Result], *arguments: Any) -> Result:
         """Calls one of the functions above. Raises the refusal if too many others wait."""
         self.check_room()
         self._waiting += 1

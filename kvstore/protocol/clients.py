@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from math import isfinite
-from typing import Any, Final, NamedTuple, TypeVar, get_type_hints
+from typing import Any, Final, NamedTuple, get_type_hints
 
 import msgpack
 
@@ -90,7 +90,6 @@ class NodeClients(NamedTuple):
     omitted: int  # clients beyond the first thousand
 
 
-Row = TypeVar("Row", Program, ClientLoad, UserLoad, PathLoad, Bound)
 _TYPES: Final = {
     kind: list(get_type_hints(kind).values()) for kind in (Program, ClientLoad, UserLoad, PathLoad, Bound)
 }
@@ -179,13 +178,13 @@ def decode_paths(result: list[Any]) -> list[PathLoad]:
     return _rows(PathLoad, result[1] if len(result) > 1 else None)
 
 
-def _rows(kind: type[Row], items: object) -> list[Row]:
+def _rows[Row: (Program, ClientLoad, UserLoad, PathLoad, Bound)](kind: type[Row], items: object) -> list[Row]:
     if type(items) is not list:
         raise MalformedFrame(f"the rows of type {kind.__name__} are not an array")
     return [_row(kind, item) for item in items]
 
 
-def _row(kind: type[Row], item: object) -> Row:
+def _row[Row: (Program, ClientLoad, UserLoad, PathLoad, Bound)](kind: type[Row], item: object) -> Row:
     """Ignores further fields, which a later release may have."""
     types = _TYPES[kind]
     fields: Sequence[Any] = item[: len(types)] if type(item) is list else ()

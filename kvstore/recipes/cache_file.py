@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from itertools import count
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgpack
 
@@ -41,7 +41,7 @@ _SAME_SECONDS: Final = 0.01  # forked workers compute the same time with this er
 _LOCK_SECONDS: Final = 1.0  # how long a save waits for that of another process
 _FIRST_LINE: Final = re.compile(rb"assent-cache (\d{1,9}) (.*)\n")
 
-FileName: TypeAlias = str | os.PathLike[str]
+type FileName = str | os.PathLike[str]
 
 
 class CacheFileUnusable(NotApplied):

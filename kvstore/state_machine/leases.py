@@ -15,7 +15,7 @@ from __future__ import annotations
 import hashlib
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import msgpack
 
@@ -25,7 +25,7 @@ MIN_TTL_SECONDS: Final = 2  # a shorter TTL is raised to this
 MILLISECONDS: Final = 1000  # of a second
 NEVER_MS: Final = 1 << 62
 
-LeaseState: TypeAlias = tuple[int, int, int, int, int]
+type LeaseState = tuple[int, int, int, int, int]
 """(id, ttl_seconds, ends_at_ms, renewed_index, owner): one of the two before the owner is 0."""
 
 _MASK_64: Final = (1 << 64) - 1

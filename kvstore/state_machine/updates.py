@@ -8,7 +8,7 @@ which has the same effect and the same result for all that is done here. No body
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgpack import Packer, unpackb
 
@@ -39,7 +39,7 @@ _FIELDS: Final = {COMPARE_CREATE: CREATE_REVISION, COMPARE_MOD: MOD_REVISION, CO
 
 _pack: Callable[[Any], bytes] = Packer().pack
 
-Update: TypeAlias = tuple[int, int, int, bytes, int, int, bytes | None, int, bool]
+type Update = tuple[int, int, int, bytes, int, int, bytes | None, int, bool]
 """(session id, sequence, acknowledged_below, key, the compared position in its record, the number that is
 expected there, the new value or None to delete, lease, whether it gets the key otherwise)"""
 

@@ -12,7 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable
 from operator import attrgetter, itemgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from sortedcontainers import SortedList
 
@@ -31,7 +31,7 @@ ROW_OVERHEAD_BYTES: Final = 500  # of memory, beside the key and the replaced va
 DROPPED_ROWS: Final = 8192  # at a time, or one revision: some tens of milliseconds
 GRAINS: Final = 100  # of a path's span; a change is kept for up to one of them longer
 
-Row: TypeAlias = tuple[KeyValue | None, KeyValue]
+type Row = tuple[KeyValue | None, KeyValue]
 """The record that a key had, if any, and the version that replaced it."""
 
 # The fields of a Row.

@@ -15,17 +15,15 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, MutableSequence
 from itertools import compress, repeat
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kvstore.base.codes import MAX_INTEGER
 from kvstore.protocol.history import Author
 
 CHUNK_RUNS: Final = 4096  # that one step of a snapshot looks at
 
-Value = TypeVar("Value")
 
-
-class Runs(Generic[Value]):
+class Runs[Value]:
     """Each value holds from its start up to the next start. Both sequences only grow, or are replaced."""
 
     __slots__ = ("starts", "values")
@@ -39,7 +37,7 @@ class Runs(Generic[Value]):
         return self.values[position - 1] if position else None
 
 
-class Sieve(Generic[Value]):
+class Sieve[Value]:
     """The runs as of one moment, for a snapshot. Those before `compact_revision` stay only if they are
     marked."""
 

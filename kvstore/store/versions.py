@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from sortedcontainers import SortedList
 
@@ -26,7 +26,7 @@ from kvstore.protocol.fields import (
     VERSION,
 )
 
-Change: TypeAlias = KeyValue | tuple[int, list[KeyValue]]
+type Change = KeyValue | tuple[int, list[KeyValue]]
 """What one revision did: either the one version that it made, or (revision, its versions in key order).
 
 The length tells the two forms apart. A change shares its versions with the store, so it costs one reference.
@@ -74,7 +74,7 @@ def change_events(change: Change) -> list[Event]:
     )
 
 
-RecordBefore: TypeAlias = Callable[[bytes, int], KeyValue | None]
+type RecordBefore = Callable[[bytes, int], KeyValue | None]
 """Returns the record of a key before a revision; None if it had none, or if that was compacted."""
 
 

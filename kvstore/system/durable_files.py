@@ -11,11 +11,11 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final
 
 from kvstore.system.this_system import create_file, sync_file, sync_folder
 
-Place: TypeAlias = str | os.PathLike[str]
+type Place = str | os.PathLike[str]
 
 DRAFT_SUFFIX: Final = ".partial"  # a draft's name begins with that of its file
 _MAX_STEM_BYTES: Final = 200  # so that a draft's name is never too long

@@ -15,7 +15,7 @@ import unicodedata
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import zmq
 from zmq.utils import z85
@@ -47,7 +47,7 @@ _REMEDY: Final = "Copy it again from where it was made"
 NAME_NEEDED: Final = "is needed: give its name, not what is in it. No file has the given name"
 _MIN_SECRET_CHARACTERS: Final = 32
 
-Place: TypeAlias = "str | os.PathLike[str]"
+type Place = str | os.PathLike[str]
 
 
 class KeyFileUnusable(AssentError):

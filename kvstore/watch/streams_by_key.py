@@ -11,7 +11,7 @@ from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
 from itertools import chain
 from operator import itemgetter
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kvstore import protocol
 from kvstore.protocol.key_paths import SEPARATOR
@@ -20,14 +20,13 @@ from kvstore.watch.streams import Stream
 
 MAX_SCANNED_STREAMS: Final = 64  # of ranges that are neither one key nor a prefix nor a tree
 
-Item = TypeVar("Item")
 # Start, end, and how many neighbours of a tree follow the first key. The rest are a stream's own.
 Bounds = tuple[int, int, int]
 _START: Final = 0
 _END: Final = 1
 
 
-class PrefixTable(Generic[Item]):
+class PrefixTable[Item]:
     """A table of items by key prefix. Owned by the object that fills it."""
 
     def __init__(self) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from raft.actor_messages import Committed
 from raft.applier.long_queries import ResultPart
@@ -25,7 +25,7 @@ TURN_RESULT_BYTES: Final = 4 << 20
 PIECE_ENTRIES: Final = 64  # the most entries for one call of a machine's apply()
 PART_BYTES: Final = 1 << 20  # a ticket's results leave in parts of this size; the last result may exceed it
 
-Ordered: TypeAlias = Committed | TakeSnapshot | RestoreSnapshot
+type Ordered = Committed | TakeSnapshot | RestoreSnapshot
 """Messages from replication that take effect in their order."""
 
 

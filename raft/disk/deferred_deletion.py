@@ -16,7 +16,7 @@ from functools import wraps
 from pathlib import Path
 from typing import Final
 
-from raft.disk.file_system import Descriptor, FailStop, Result
+from raft.disk.file_system import Descriptor, FailStop
 
 STEP_BYTES: Final = 2 << 20  # about a millisecond
 
@@ -91,7 +91,7 @@ class DeferredDeletion:
             self._disk.close(self._files.pop()[1])
 
 
-def _unless_gone(call: Callable[[Path], Result]) -> Callable[[Path], Result | None]:
+def _unless_gone[Result](call: Callable[[Path], Result]) -> Callable[[Path], Result | None]:
     """The loss of a file that is no longer needed must not end the node."""
 
     @wraps(call)

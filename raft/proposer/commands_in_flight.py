@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from raft.actor_messages import ChangeConfiguration, ChangeRefused, QueryStatus, Reason, TransferLeadership
 from raft.core.entries import Index, NodeId, Term
@@ -181,9 +181,9 @@ class Query:
         return self.answer
 
 
-Question: TypeAlias = ChangeConfiguration | TransferLeadership | OpenSnapshot | QueryStatus
+type Question = ChangeConfiguration | TransferLeadership | OpenSnapshot | QueryStatus
 # In the same order: the new membership, the new leader, the snapshot's index, the fields of the status.
-Answer: TypeAlias = Configuration | NodeId | Index | dict[str, object]
+type Answer = Configuration | NodeId | Index | dict[str, object]
 
 
 class Errand:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from random import Random
-from typing import Any, Self, TypedDict, TypeVar, Unpack, cast
+from typing import Any, Self, TypedDict, Unpack, cast
 
 from actors import Clock, Transport
 from raft.proposer.commands_in_flight import Command, Query
@@ -16,8 +16,6 @@ from raft.replicated.bound import Target, bind
 from raft.replicated.machine import ObjectMachine
 from raft.replicated.methods import Replicated
 from raft.storage import Storage
-
-State = TypeVar("State", bound=Replicated)
 
 
 class Options(TypedDict, total=False):
@@ -33,7 +31,7 @@ class Options(TypedDict, total=False):
     rng: Random | None
 
 
-def replicate(
+def replicate[State: Replicated](
     first: State,
     node_id: str,
     *,

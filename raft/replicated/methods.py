@@ -6,13 +6,10 @@ import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache, update_wrapper
 from types import MethodType
-from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Protocol, Self
 
 if TYPE_CHECKING:
     from raft.replica import Replica
-
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result", covariant=True)
 
 
 class Replicated:
@@ -39,7 +36,7 @@ class Replicated:
         async def __aexit__(self, *_: object) -> None: ...
 
 
-class Bound(Protocol[Arguments, Result]):
+class Bound[**Arguments, Result](Protocol):
     """A command or query of a replicated object: call it from a thread, or await its `aio`."""
 
     def __call__(self, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result: ...
@@ -47,14 +44,14 @@ class Bound(Protocol[Arguments, Result]):
     async def aio(self, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result: ...
 
 
-class BoundCommand(Bound[Arguments, Result], Protocol):
+class BoundCommand[**Arguments, Result](Bound[Arguments, Result], Protocol):
     """A command of a replicated object."""
 
     def within(self, timeout_seconds: float) -> Self:
         """Return the same method with another timeout: `stock.add.within(2)("tea", 1)`."""
 
 
-class BoundQuery(BoundCommand[Arguments, Result], Protocol):
+class BoundQuery[**Arguments, Result](BoundCommand[Arguments, Result], Protocol):
     """A query of a replicated object."""
 
     @property
@@ -66,7 +63,7 @@ class BoundQuery(BoundCommand[Arguments, Result], Protocol):
         """The same query, asked after each change until its result is true. Raises TimeoutError."""
 
 
-class Method(Generic[Arguments, Result]):
+class Method[**Arguments, Result]:
     """A command or a query in its class."""
 
     def __init__(self, function: Callable[Concatenate[Any, Arguments], Result], *, is_command: bool) -> None:
@@ -94,7 +91,7 @@ class Method(Generic[Arguments, Result]):
         return self.function(state, *args, **kwargs)
 
 
-class QueryMethod(Method[Arguments, Result]):
+class QueryMethod[**Arguments, Result](Method[Arguments, Result]):
     """Type checkers see its further ways to be called."""
 
     if TYPE_CHECKING:
@@ -102,11 +99,15 @@ class QueryMethod(Method[Arguments, Result]):
         def __get__(self, state: object, owner: type | None = None) -> BoundQuery[Arguments, Result]: ...
 
 
-def command(function: Callable[Concatenate[Any, Arguments], Result]) -> Method[Arguments, Result]:
+def command[**Arguments, Result](
+    function: Callable[Concatenate[Any, Arguments], Result],
+) -> Method[Arguments, Result]:
     """Marks a method that changes the state. Every replica runs each call once, in the same order."""
     return Method(function, is_command=True)
 
 
-def query(function: Callable[Concatenate[Any, Arguments], Result]) -> QueryMethod[Arguments, Result]:
+def query[**Arguments, Result](
+    function: Callable[Concatenate[Any, Arguments], Result],
+) -> QueryMethod[Arguments, Result]:
     """Marks a method that only reads. It runs at one replica, after all commands that have returned."""
     return QueryMethod(function, is_command=False)

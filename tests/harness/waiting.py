@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 WAIT_SECONDS = 60.0
 
-T = TypeVar("T")
 # What is waited for. A function is called only after the deadline, so it can say how far things have come.
 What = str | Callable[[], object]
 
@@ -18,7 +16,7 @@ class WaitedInVain(AssertionError):
     """The condition was not met by the deadline."""
 
 
-def wait_for(condition: Callable[[], T | None], what: What = "", *, seconds: float = WAIT_SECONDS) -> T:
+def wait_for[T](condition: Callable[[], T | None], what: What = "", *, seconds: float = WAIT_SECONDS) -> T:
     """Calls `condition` until its result is true, and returns that result."""
     pauses = _pauses(what, seconds)
     while not (result := condition()):

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from itertools import permutations
 from pathlib import Path
 from random import Random
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from kvstore.health.quantiles import quantile
 from kvstore.http.monitor.rates import increase
@@ -44,7 +44,7 @@ with Client(sys.argv[1], keys=sys.argv[2], timeout_seconds=1) as client:
             pass
 """
 
-Look: TypeAlias = dict[str, Any]
+type Look = dict[str, Any]
 
 
 # ---------------------------------------------------------------- how it shows

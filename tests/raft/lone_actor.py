@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 from actors import Actor, Address
 from actors.actor import NEVER
-
-M = TypeVar("M")
 
 
 class Surroundings:
@@ -95,7 +93,7 @@ class Surroundings:
         self.actor.on_turn_end()
         self.flush(self.actor)
 
-    def take(self, kind: type[M]) -> list[M]:
+    def take[M](self, kind: type[M]) -> list[M]:
         """Messages of this kind that left since the last call; everything else that left is forgotten."""
         happened = list(self.happened)
         self.happened.clear()

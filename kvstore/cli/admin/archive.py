@@ -9,7 +9,7 @@ import gc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -31,10 +31,9 @@ if TYPE_CHECKING:
 
 TELL_SECONDS = 3.0  # for a node to answer after a check; the cluster may be gone for good
 ARCHIVE = click.argument("address", metavar="ARCHIVE", type=Address(exists=True, file_okay=False))
-Command = TypeVar("Command", bound=Callable[..., None])
 
 
-def moment_options(command: Command) -> Command:
+def moment_options[Command: Callable[..., None]](command: Command) -> Command:
     """Adds the options that choose a moment of an archive."""
     for option in (
         click.option(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -20,7 +20,6 @@ from kvstore.errors import AssentError, Unreachable
 if TYPE_CHECKING:
     from kvstore.client import ClientLoad, PathLoad, UserLoad
 
-Answer = TypeVar("Answer")
 
 _RATES: Final = ("READS/S", "WRITES/S", "IN/S", "OUT/S", "REFUSED/S", "WATCHES")
 CLIENTS_HEADER: Final = ("NODE", "USER", "NAME", "HOST", "ADDRESS", *_RATES)
@@ -63,7 +62,7 @@ def clients(invocation: Invocation, user: str | None) -> None:
             output.say(f"assent: {node.omitted} more clients of {node.node} are left out, which do less")
 
 
-def ask_all(
+def ask_all[Answer](
     rows: Sequence[dict[str, Any]], ask: Callable[..., Answer], seconds: float
 ) -> tuple[list[Answer], list[tuple[str, AssentError]]]:
     """Asks the members among these rows of `status` at once. Returns answers, and errors with their nodes."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.errors import PermissionDenied, Throttled, TooLarge
 from kvstore.protocol import prefix_range
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from kvstore.client import Client, KeyValue
     from kvstore.client.steps import Steps
 
-Result = TypeVar("Result")
 
 PIECE_BYTES: Final = 256 << 10  # what a request or an answer should carry
 _BYTES_PER_TIMEOUT: Final = 64 << 10
@@ -35,7 +34,7 @@ class Paced:
     def __init__(self, client: Client, timeout_seconds: float) -> None:
         self.client, self._timeout_seconds = client, timeout_seconds
 
-    def ask(self, request: Callable[..., Result], size_bytes: int = PIECE_BYTES) -> Result:
+    def ask[Result](self, request: Callable[..., Result], size_bytes: int = PIECE_BYTES) -> Result:
         """Calls `request` with `timeout_seconds`, and again while the user's limit holds it back."""
         seconds = self._timeout_seconds * (1 + size_bytes // _BYTES_PER_TIMEOUT)
         deadline = time.monotonic() + _THROTTLED_SECONDS
@@ -45,7 +44,7 @@ class Paced:
             time.sleep(_PAUSE_SECONDS)
         return request(timeout_seconds=seconds)
 
-    def run(self, steps: Callable[[], Steps[Result]], size_bytes: int = PIECE_BYTES) -> Result:
+    def run[Result](self, steps: Callable[[], Steps[Result]], size_bytes: int = PIECE_BYTES) -> Result:
         return self.ask(lambda **timeout: self.client.lowlevel.run(steps(), **timeout), size_bytes)
 
     def reach(self, key: bytes) -> None:

@@ -11,7 +11,7 @@ import inspect
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import Any, Self, TypeAlias
+from typing import Any, Self
 
 from kvstore import errors
 from kvstore.client.aio.leases import AsyncLease, AsyncLeaseKeeper
@@ -34,10 +34,10 @@ from kvstore.client.results import (
     NodeStatus,
     State,
 )
-from kvstore.client.steps import Result, Steps
+from kvstore.client.steps import Steps
 from kvstore.protocol.watch import ClusterEvent
 
-Function: TypeAlias = Callable[[Attempt["AsyncClient"]], Awaitable[Result]]
+type Function[Result] = Callable[[Attempt["AsyncClient"]], Awaitable[Result]]
 
 
 class AsyncClient(AsyncRequester):
@@ -77,7 +77,7 @@ class AsyncClient(AsyncRequester):
             return self._ask(call, timeout_seconds)
         return self._go_on(noted(call, message), partial(noted_steps, call, message), timeout_seconds)
 
-    def _go_on(
+    def _go_on[Result](
         self, first: Call, steps_after: Callable[[Any], Steps[Result]], timeout_seconds: Seconds | None
     ) -> Any:
         begun = self._ask(first, timeout_seconds)  # now, so that writes stay in their order
@@ -85,10 +85,10 @@ class AsyncClient(AsyncRequester):
         writing.add_done_callback(lambda _: begun.cancel())  # the task may be cancelled before it awaits that
         return writing
 
-    def _carry_out(self, steps: Steps[Result], timeout_seconds: Seconds | None) -> Any:
+    def _carry_out[Result](self, steps: Steps[Result], timeout_seconds: Seconds | None) -> Any:
         return self._running_loop().create_task(self.lowlevel.run(steps, timeout_seconds))
 
-    async def atomically(
+    async def atomically[Result](
         self, function: Function[Result], *, message: str = "", timeout_seconds: Seconds | None = None
     ) -> Result:
         """Runs a coroutine function, and commits all its writes in one transaction.
@@ -223,7 +223,7 @@ class AsyncClient(AsyncRequester):
             self._engine.close()
 
 
-def _begin(function: Function[Result], attempt: Attempt[AsyncClient]) -> Awaitable[Result]:
+def _begin[Result](function: Function[Result], attempt: Attempt[AsyncClient]) -> Awaitable[Result]:
     """Calls a coroutine function. Raises TypeError if the result cannot be awaited."""
     needed = "function: AsyncClient.atomically() needs `async def`, and `await` before each read"
     try:

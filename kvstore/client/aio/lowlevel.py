@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from kvstore.client.arguments import Seconds
 from kvstore.client.common.lowlevel import BaseLowLevel
 from kvstore.client.ops.call import Call
-from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
+from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
 from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, ClientLoad, encode_verb
 from kvstore.protocol.limits import Bound
@@ -86,7 +86,7 @@ class AsyncLowLevel(BaseLowLevel["AsyncClient"]):
 
     # -- steps -----------------------------------------------------------------------------------------
 
-    async def run(self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
+    async def run[Result](self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
         try:
             step = next(steps)

@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
-from typing import TYPE_CHECKING, Any, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Self
 
 from kvstore import client as on_demand
 from kvstore import errors
@@ -32,14 +32,14 @@ from kvstore.client.results import (
     NodeStatus,
     State,
 )
-from kvstore.client.steps import Result, Steps
+from kvstore.client.steps import Steps
 from kvstore.protocol.watch import ClusterEvent
 from kvstore.system.lease_clock import lease_now
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.leases import Lease, LeaseKeeper
 
-Function: TypeAlias = "Callable[[on_demand.Attempt[Client]], Result]"
+type Function[Result] = Callable[[on_demand.Attempt[Client]], Result]
 
 
 class Client(Requester):
@@ -77,15 +77,15 @@ class Client(Requester):
             return self._ask(call, timeout_seconds)
         return self.lowlevel.run(noted_steps(call, message), timeout_seconds)
 
-    def _go_on(
+    def _go_on[Result](
         self, first: Call, steps_after: Callable[[Any], Steps[Result]], timeout_seconds: Seconds | None
     ) -> Result:
         return self.lowlevel.run(steps_after(None), timeout_seconds)
 
-    def _carry_out(self, steps: Steps[Result], timeout_seconds: Seconds | None) -> Result:
+    def _carry_out[Result](self, steps: Steps[Result], timeout_seconds: Seconds | None) -> Result:
         return self.lowlevel.run(steps, timeout_seconds)
 
-    def atomically(
+    def atomically[Result](
         self,
         function: Function[Result],
         *,

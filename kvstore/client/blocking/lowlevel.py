@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from kvstore.client.arguments import Seconds
 from kvstore.client.common.lowlevel import BaseLowLevel
 from kvstore.client.ops.call import Call
-from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Result, Send, Sleep, Step, Steps
+from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 class LowLevel(BaseLowLevel["Client"]):
     __slots__ = ()
 
-    def run(self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
+    def run[Result](self, steps: Steps[Result], timeout_seconds: Seconds | None = None) -> Result:
         """Carries out each step that the generator yields, and returns what it returns. See `steps.py`."""
         try:
             step = next(steps)

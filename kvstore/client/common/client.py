@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, ClassVar, Final, Self, TypeAlias
+from typing import Any, ClassVar, Final, Self
 
 from kvstore import client as on_demand  # it imports a class when that is first used
 from kvstore.client import both
@@ -32,9 +32,9 @@ from kvstore.protocol.watch import ClusterEvent
 CLOSE_SECONDS: Final = 0.25
 STATUS_ALL_SECONDS: Final = 1.0
 
-StateListener: TypeAlias = Callable[[State], object]
-OnBatch: TypeAlias = Callable[[WatchBatch], object] | None
-OnEnd: TypeAlias = Callable[[AssentError], object] | None
+type StateListener = Callable[[State], object]
+type OnBatch = Callable[[WatchBatch], object] | None
+type OnEnd = Callable[[AssentError], object] | None
 
 
 class BaseClient(Methods[AnyClient]):

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from kvstore.client.engine.links import Links
 
 
-class BaseLowLevel(Generic[AnyClient]):
+class BaseLowLevel(Generic[AnyClient]):  # noqa: UP046
     """A view of one client. It has no state of its own."""
 
     __slots__ = ("_client",)

@@ -12,7 +12,7 @@ May know: key files, and the options and events of ZeroMQ for encrypted connecti
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import zmq
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvstore.system.key_files import ClientKeys
 
 # What a program may give as the keys of a client: the name of a key file, or the keys read from one.
-Keys: TypeAlias = "str | os.PathLike[str] | ClientKeys"
+type Keys = str | os.PathLike[str] | ClientKeys
 
 HUNG_UP: Final = int(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL)
 _UNLIKE: Final = int(zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)

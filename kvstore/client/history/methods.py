@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from math import ceil
-from typing import Any, TypeVar
+from typing import Any
 
 from kvstore.base.codes import KEEP_HISTORY, MAX_TTL_SECONDS
 from kvstore.client import both
@@ -43,8 +43,6 @@ from kvstore.client.results import Event, KeyValue
 from kvstore.client.steps import Steps
 from kvstore.protocol import history, is_integer
 
-_Result = TypeVar("_Result")
-
 
 class History(Commands[AnyClient]):
     """Who changed what and when, the keys as they were, and undo.
@@ -58,14 +56,14 @@ class History(Commands[AnyClient]):
         super().__init__(run)
         self._bare = bare
 
-    def _in_path(self, path: str | bytes, match: Match, steps: Steps[_Result]) -> Steps[_Result]:
+    def _in_path[Result](self, path: str | bytes, match: Match, steps: Steps[Result]) -> Steps[Result]:
         """Checks a path that lacks its first slash before these steps."""
         bare = self._bare(path) if match == "tree" else b""
         return checked(check(bare), steps)
 
-    def _in_past(
-        self, path: str | bytes, match: Match, since: When | None, steps: Steps[_Result]
-    ) -> Steps[_Result]:
+    def _in_past[Result](
+        self, path: str | bytes, match: Match, since: When | None, steps: Steps[Result]
+    ) -> Steps[Result]:
         """Also checks the path's spelling against the keys that were deleted from `since` on."""
         bare = self._bare(path) if match == "tree" else b""
         return checked(check(bare), checked(spelling_steps(bare, since), steps))

@@ -6,7 +6,7 @@ May know: paths and ranges of keys.
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from kvstore.base.codes import TREE_ONLY
 from kvstore.client.arguments import wrong
@@ -15,8 +15,8 @@ from kvstore.client.ops import kv, tree
 from kvstore.protocol import is_integer
 from kvstore.protocol.key_paths import SEPARATOR, below, is_at_or_below, normal_path, tree_range
 
-Match: TypeAlias = Literal["tree", "key", "prefix"]
-When: TypeAlias = int | datetime
+type Match = Literal["tree", "key", "prefix"]
+type When = int | datetime
 
 
 class Keys(NamedTuple):

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.client.ops.kv import Consistency, range_call
 from kvstore.client.range_results import RangeResult
@@ -28,7 +28,7 @@ WRITERS: Final = b"/write"
 NAMING_SECONDS: Final = 0.25  # the error that names the holder is due already
 PAGE_KEYS: Final = 1000
 
-Span: TypeAlias = tuple[bytes, bytes]
+type Span = tuple[bytes, bytes]
 
 
 def contender_key(name: bytes, lease: int) -> bytes:

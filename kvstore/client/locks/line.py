@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import attrgetter
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from kvstore import protocol
 from kvstore.base.codes import WAIT
@@ -62,7 +62,7 @@ def checked_name(name: str | bytes) -> bytes:
     return encoded
 
 
-ContenderMaker: TypeAlias = "Callable[[bytes, bytes, KeptLease, float], Contender]"
+type ContenderMaker = Callable[[bytes, bytes, KeptLease, float], Contender]
 """Makes a contender from a name, a value, a lease and the client's timeout."""
 
 

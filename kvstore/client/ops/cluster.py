@@ -10,7 +10,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 from kvstore.base.codes import ADMIN, CLIENTS, NONCE_BYTES
 from kvstore.client import both
@@ -40,8 +40,6 @@ if TYPE_CHECKING:
 
     from kvstore.client.aio.client import AsyncClient  # noqa: F401 - a base class names it
     from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
-
-Load = TypeVar("Load")
 
 
 class Cluster(Commands[AnyClient]):
@@ -289,7 +287,7 @@ def admin_call(request: admin.AdminRequest) -> Call:
     return call
 
 
-def _load_steps(endpoint: str, verb: int, decode: Callable[[list[Any]], Load]) -> Steps[Load]:
+def _load_steps[Load](endpoint: str, verb: int, decode: Callable[[list[Any]], Load]) -> Steps[Load]:
     """Asks for the status first, to say clearly that a waiting node has no clients."""
     if not endpoint:
         raise ValueError(wrong("endpoint", endpoint, "the client endpoint of a node"))

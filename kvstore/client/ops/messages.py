@@ -14,7 +14,7 @@ from kvstore.base.codes import MAX_MESSAGE_BYTES, WRITE
 from kvstore.client.arguments import wrong
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.ops.upgrades import once_upgraded
-from kvstore.client.steps import Finish, Result, Steps
+from kvstore.client.steps import Finish, Steps
 from kvstore.errors import TooLarge, UpgradeNeeded
 from kvstore.protocol.history import with_message
 
@@ -48,7 +48,7 @@ def noted_steps(call: Call, message: str, begun: Any = None) -> Steps[Any]:
     return (yield from once_upgraded(partial(noted, call, message)))
 
 
-def noting(steps: Steps[Result], message: str) -> Steps[Result]:
+def noting[Result](steps: Steps[Result], message: str) -> Steps[Result]:
     """Returns the same steps, with the message on each of their writes."""
     if not message:
         return steps

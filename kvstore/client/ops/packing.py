@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TypeVar
 
 from kvstore.client.ops.txn import Operation
 
-Write = TypeVar("Write")
 
-
-def pieces_of(
+def pieces_of[Write](
     writes: Iterable[Write], size_of: Callable[[Write], int], *, most_writes: int, most_bytes: int
 ) -> Iterator[list[Write]]:
     """Splits writes into lists within both limits. A write beyond `most_bytes` gets a list of its own."""

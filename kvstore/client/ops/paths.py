@@ -11,7 +11,7 @@ from contextlib import suppress
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
-from kvstore.client.steps import Result, Steps
+from kvstore.client.steps import Steps
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol import MAX_KEY_BYTES
 from kvstore.protocol.key_paths import SEPARATOR, below
@@ -49,7 +49,7 @@ def check(bare: bytes, consistency: Consistency = "linearizable", revision: int 
                 raise AmbiguousPath(bare)
 
 
-def checked(checking: Steps[None], then: Steps[Result] | Call) -> Steps[Result]:
+def checked[Result](checking: Steps[None], then: Steps[Result] | Call) -> Steps[Result]:
     """Makes a call, or carries out steps, once the check has passed."""
     yield from checking
     result: Result = (yield then) if isinstance(then, Call) else (yield from then)

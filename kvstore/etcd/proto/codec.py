@@ -13,7 +13,7 @@ import functools
 import sys
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Any, TypeVar
+from typing import Any
 
 from kvstore.etcd.proto.fields import BOOL, BYTES, INT64, STRING, UINT32, Field, Kind, Message, kind_of
 
@@ -22,7 +22,6 @@ MAX_MESSAGES = 20_000  # in a request: more than the largest transaction has
 
 _VARINT, _FIXED64, _SIZED, _GROUP, _GROUP_END, _FIXED32 = range(6)
 
-_M = TypeVar("_M", bound=Message)
 _new = object.__new__
 
 
@@ -154,7 +153,9 @@ class _Bounds:
             raise Malformed("too many messages")
 
 
-def decode(kind: type[_M], data: bytes | bytearray | memoryview, max_messages: int = sys.maxsize) -> _M:
+def decode[M: Message](
+    kind: type[M], data: bytes | bytearray | memoryview, max_messages: int = sys.maxsize
+) -> M:
     """Unknown fields are skipped, since newer clients may send them.
 
     If a field occurs twice, the last value wins; a message that occurs twice is merged.

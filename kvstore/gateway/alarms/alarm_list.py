@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kvstore.base.codes import BEHIND_TEXT, NO_TLS_TEXT
 from kvstore.protocol.history import wrong_clocks
@@ -35,7 +35,7 @@ _ADDING_UP: Final = frozenset({"member_silent"})
 # nothing of the time in between.
 MAX_BETWEEN_SECONDS: Final = 2.0
 
-Key: TypeAlias = tuple[str, str]
+type Key = tuple[str, str]
 """The name and the subject of an alarm."""
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from math import ceil, inf
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final
 
 from actors.reserve import has_room
 from kvstore.gateway.callers import Caller, Tenant
@@ -44,11 +44,7 @@ class Waiter:
         return 1 + len(self.key) // KEY_BYTES
 
 
-_Waiter = TypeVar("_Waiter", bound=Waiter)
-_Name = TypeVar("_Name")
-
-
-class WaitingRoom(ABC, Generic[_Waiter]):
+class WaitingRoom[Waiting: Waiter](ABC):
     """Owned by the gateway, which calls `work` from `due_at` on."""
 
     most_waiters: ClassVar[int]  # with a reserve beyond it
@@ -68,13 +64,13 @@ class WaitingRoom(ABC, Generic[_Waiter]):
         self._read = read
         self._reschedule = reschedule
         # Ordered sets of waiters. No group is empty.
-        self._waiters: dict[_Waiter, None] = {}
-        self._by_connection: dict[bytes, dict[_Waiter, None]] = {}
-        self._by_deadline: dict[float, dict[_Waiter, None]] = {}
+        self._waiters: dict[Waiting, None] = {}
+        self._by_connection: dict[bytes, dict[Waiting, None]] = {}
+        self._by_deadline: dict[float, dict[Waiting, None]] = {}
         self._weight_of: Counter[Tenant] = Counter()
         self._weight = 0  # the sum over all tenants
-        self._lined_up: OrderedDict[Tenant, deque[_Waiter]] = OrderedDict()  # it is the first tenant's turn
-        self._reading: set[_Waiter] = set()  # those that have taken a turn
+        self._lined_up: OrderedDict[Tenant, deque[Waiting]] = OrderedDict()  # it is the first tenant's turn
+        self._reading: set[Waiting] = set()  # those that have taken a turn
         self._next_deadline = inf  # no waiter has an earlier one
         self.due_at = inf
 
@@ -86,22 +82,22 @@ class WaitingRoom(ABC, Generic[_Waiter]):
         return (waiter.frame.caller for waiter in self._waiters)
 
     @abstractmethod
-    def _woken(self) -> list[_Waiter] | dict[_Waiter, None]:
+    def _woken(self) -> list[Waiting] | dict[Waiting, None]:
         """Returns the waiters that the watch hub has woken. The room empties this collection."""
 
     @abstractmethod
     def _wake_all(self) -> None: ...
 
     @abstractmethod
-    def _read_again(self, waiter: _Waiter, now: float) -> None:
+    def _read_again(self, waiter: Waiting, now: float) -> None:
         """Begins a read, which must lead to `_rest` or `_end`."""
 
     @abstractmethod
-    def _expire(self, waiter: _Waiter) -> None:
+    def _expire(self, waiter: Waiting) -> None:
         """The time of a resting waiter is up."""
 
     @abstractmethod
-    def _forget(self, waiter: _Waiter) -> None:
+    def _forget(self, waiter: Waiting) -> None:
         """Takes an ended waiter out of the watch hub."""
 
     def plan(self) -> None:
@@ -145,7 +141,7 @@ class WaitingRoom(ABC, Generic[_Waiter]):
             for waiter in [each for each in self._waiters if not each.is_reading]:
                 self._refuse(waiter, cause)
 
-    def _admit(self, waiter: _Waiter, seconds: float, now: float) -> Cause | None:
+    def _admit(self, waiter: Waiting, seconds: float, now: float) -> Cause | None:
         """Registers a waiter before its first read, or returns why there is no room for it."""
         frame, weight = waiter.frame, waiter.weight
         tenant = waiter.tenant = frame.caller.tenant
@@ -164,27 +160,27 @@ class WaitingRoom(ABC, Generic[_Waiter]):
             self._next_deadline = min(self._next_deadline, until)
         return None
 
-    def _shorten(self, waiter: _Waiter, until: float) -> None:
+    def _shorten(self, waiter: Waiting, until: float) -> None:
         if (until := ceil(until / FINE_SECONDS) * FINE_SECONDS) < waiter.until:
             _leave(self._by_deadline, waiter.until, waiter)
             waiter.until = until
             self._by_deadline.setdefault(until, {})[waiter] = None
             self._next_deadline = min(self._next_deadline, until)
 
-    def _wake(self, waiter: _Waiter) -> None:
+    def _wake(self, waiter: Waiting) -> None:
         if not (waiter.is_woken or waiter.is_reading):
             self._line_up(waiter)
         waiter.is_woken = True
 
-    def _line_up(self, waiter: _Waiter) -> None:
+    def _line_up(self, waiter: Waiting) -> None:
         self._lined_up.setdefault(waiter.tenant, deque()).append(waiter)
 
-    def _take_turn(self, waiter: _Waiter, now: float) -> None:
+    def _take_turn(self, waiter: Waiting, now: float) -> None:
         waiter.is_reading, waiter.is_woken = True, False
         self._reading.add(waiter)
         self._read_again(waiter, now)
 
-    def _rest(self, waiter: _Waiter) -> None:
+    def _rest(self, waiter: Waiting) -> None:
         """Its read has found nothing to tell."""
         waiter.is_reading = False
         self._reading.discard(waiter)
@@ -200,11 +196,11 @@ class WaitingRoom(ABC, Generic[_Waiter]):
                 self._expire(waiter)
         self._next_deadline = min(self._by_deadline, default=inf)
 
-    def _refuse(self, waiter: _Waiter, cause: Cause) -> None:
+    def _refuse(self, waiter: Waiting, cause: Cause) -> None:
         self._end(waiter)
         self._replies.refuse(waiter.frame, cause)
 
-    def _end(self, waiter: _Waiter) -> None:
+    def _end(self, waiter: Waiting) -> None:
         """The request is answered or refused, or its asker has gone."""
         del self._waiters[waiter]
         _leave(self._by_connection, waiter.frame.caller.connection, waiter)
@@ -219,7 +215,9 @@ class WaitingRoom(ABC, Generic[_Waiter]):
         self.plan()
 
 
-def _leave(groups: dict[_Name, dict[_Waiter, None]], name: _Name, waiter: _Waiter) -> None:
+def _leave[Name, Waiting: Waiter](
+    groups: dict[Name, dict[Waiting, None]], name: Name, waiter: Waiting
+) -> None:
     if (group := groups.get(name)) is not None:
         group.pop(waiter, None)
         if not group:

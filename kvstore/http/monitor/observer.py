@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from kvstore.client import AssentError, AsyncClient, ClusterMismatch, NodeStatus
 from kvstore.http.monitor.observation_types import SeenNode
@@ -25,8 +25,6 @@ LISTEN_SECONDS: Final = 2.0  # from an answer of the first endpoint to the next 
 ASK_AGAIN_SECONDS: Final = 0.25
 ANSWER_TIMEOUT_SECONDS: Final = 10.0
 KEPT_COMMITS: Final = 4  # how many polls' commit indexes are kept
-
-Answer = TypeVar("Answer")
 
 
 class Observer:
@@ -215,7 +213,7 @@ class Observer:
                 self._losses.pop(name, None)
 
 
-async def _answer(asked: Awaitable[Answer]) -> Answer | None:
+async def _answer[Answer](asked: Awaitable[Answer]) -> Answer | None:
     try:
         return await asked
     except AssentError:

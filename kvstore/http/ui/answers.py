@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
@@ -25,8 +25,7 @@ from kvstore.client import (
 )
 from kvstore.recipes import NoSuchJob
 
-Found: TypeAlias = dict[str, Any]
-Field = TypeVar("Field", str, int, bool)
+type Found = dict[str, Any]
 
 _KINDS: Final = {str: "text", int: "a whole number from 0 on", bool: "true or false"}
 
@@ -93,7 +92,9 @@ class Given:
     def has(self, name: str) -> bool:
         return self._fields.get(name) is not None
 
-    def get(self, name: str, kind: type[Field], default: Field | None = None) -> Field:
+    def get[Field: (str, int, bool)](
+        self, name: str, kind: type[Field], default: Field | None = None
+    ) -> Field:
         """Without a `default`, the field is required."""
         value = self._fields[name] if self.has(name) else default
         if type(value) is not kind or (isinstance(value, int) and not 0 <= value < 1 << 63):
@@ -112,7 +113,7 @@ class Given:
         return b"%d" % self.get(name, int) if type(self._fields.get(name)) is int else self.data(name)
 
 
-Action: TypeAlias = Callable[[Given], Awaitable[Found]]
+type Action = Callable[[Given], Awaitable[Found]]
 
 
 async def read_body(request: Request, most_bytes: int) -> Given:

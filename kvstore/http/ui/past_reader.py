@@ -20,7 +20,7 @@ from kvstore.client.history.stamps import Version, stamps_steps
 from kvstore.client.history_results import Stamp
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call, each_call
-from kvstore.client.steps import Result, Steps
+from kvstore.client.steps import Steps
 from kvstore.http.ui.lease_listing import Reading
 
 
@@ -47,7 +47,7 @@ class PastReader:
         self._reading = reading
         self.history: History[AsyncClient] = History(lambda steps, _: self.run(steps), lambda _: b"")
 
-    def run(self, steps: Steps[Result]) -> Coroutine[Any, Any, Result]:
+    def run[Result](self, steps: Steps[Result]) -> Coroutine[Any, Any, Result]:
         return self._client.lowlevel.run(each_call(steps, self._ask), self._reading["timeout_seconds"])
 
     def _ask(self, call: Call) -> Steps[Any]:

@@ -6,7 +6,7 @@ May know: the client's errors. Every read of the store is made by `route()`, so 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import unquote_to_bytes
 
 from starlette.requests import Request
@@ -40,7 +40,7 @@ class Question:
         return int(given or 0)
 
 
-Answer: TypeAlias = Callable[[Question, Reading], Awaitable[Found]]
+type Answer = Callable[[Question, Reading], Awaitable[Found]]
 
 
 def route(path: str, answer: Answer, *, needs_leader: bool = False) -> Route:

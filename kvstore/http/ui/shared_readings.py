@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kvstore.client import AssentError, DeadlineExceeded
 from kvstore.http.ui import gaps
@@ -19,10 +19,8 @@ MAX_PATHS: Final = 8  # whose readings are kept
 REST: Final = 20  # a reading is reused for this many times as long as it took
 WAIT_SECONDS: Final = 1.5  # for a new reading; after that, the former one serves
 
-Result = TypeVar("Result")
 
-
-class SharedReading(Generic[Result]):
+class SharedReading[Result]:
     """The newest result of `read`."""
 
     def __init__(self, read: Callable[[], Awaitable[Result]]) -> None:
@@ -59,7 +57,7 @@ class SharedReading(Generic[Result]):
             self._rests_until = time.monotonic() + REST * (time.monotonic() - began_at)
 
 
-class SharedReadings(Generic[Result]):
+class SharedReadings[Result]:
     """A reading for each of the paths that were asked for last."""
 
     def __init__(self, read: Callable[[bytes], Awaitable[Result]]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from starlette.routing import Route
 
@@ -30,8 +30,6 @@ MAX_CLIENTS: Final = 200  # in one answer, the busiest first
 MAX_CHILDREN: Final = 100
 NODE_SECONDS: Final = 1.0  # how long a node may take to say who its clients are
 USAGE_SECONDS: Final = 4.0  # a path may have a million keys; the web UI gives up after five
-
-Result = TypeVar("Result")
 
 
 def usage_routes(
@@ -71,7 +69,7 @@ class _Usage:
             "gaps": [silence, *lacking, *paths_lacking, cut, refused],
         }
 
-    async def _ask_all(
+    async def _ask_all[Result](
         self, what: str, ask: Callable[..., Awaitable[Result]], *fields: str
     ) -> tuple[list[Result], list[gaps.Gap]]:
         """Returns the answers of the nodes that are not silent, and why some gave none."""
@@ -131,7 +129,7 @@ def _plain(record: NamedTuple) -> Found:
     }
 
 
-async def _unless_refused(
+async def _unless_refused[Result](
     what: str, field: str, asked: Awaitable[Result]
 ) -> tuple[Result | None, gaps.Gap | None]:
     try:

@@ -11,7 +11,7 @@ import math
 from collections.abc import Container
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvstore.recipes.schedules.timetable import Timetable, latest
 
@@ -28,8 +28,6 @@ CHOICES: Final = {
 }
 _MAX_NUMBER: Final = 2 * 10**14  # as a time, it lies before the year 9999
 _TYPES: Final = {"int": int, "str": str, "bool": bool}
-
-Fields = TypeVar("Fields", "Plan", "Former", "Entry", "JobState")
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +211,9 @@ class JobState:
             self.drop_until(until_ms)
 
 
-def _load(kind: type[Fields], found: Any, **parts: Any) -> Fields:
+def _load[Fields: ("Plan", "Former", "Entry", "JobState")](
+    kind: type[Fields], found: Any, **parts: Any
+) -> Fields:
     """Checks the plain fields of an object. Unknown fields are ignored."""
     for each in fields(kind):
         if each.name not in parts and each.name in found:

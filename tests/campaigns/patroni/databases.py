@@ -12,14 +12,12 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 
 from kvstore.testing.ports import free_ports
 from tests.harness.waiting import wait_for
-
-T = TypeVar("T")
 
 WAIT_SECONDS = 90.0
 CALL_SECONDS = 10.0
@@ -194,6 +192,6 @@ class Databases:
         assert done.returncode == 0, done.stderr
         return done.stdout.strip()
 
-    def _wait(self, ask: Callable[[], T | None], what: str) -> T:
+    def _wait[T](self, ask: Callable[[], T | None], what: str) -> T:
         """Returns the first answer that is true."""
         return wait_for(ask, lambda: f"{what}: {self._members()}", seconds=WAIT_SECONDS)

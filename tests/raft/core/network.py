@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from raft.changes import Change, target_of
 from raft.core import Core
@@ -24,8 +23,6 @@ from raft.core.messages import Message, PreVoteResponse, VoteResponse
 from raft.core.raft_config import RaftConfig
 from raft.core.ready import Ready, Right, Role
 from tests.raft.core.shipped import ShippedCore, label_of, with_ids
-
-M = TypeVar("M")
 
 Mail = tuple[NodeId, NodeId, Message]  # sender, receiver, message
 
@@ -108,7 +105,7 @@ def drain(core: Core) -> Ready:
     return ready
 
 
-def outgoing(ready: Ready, kind: type[M], to: NodeId | None = None) -> list[M]:
+def outgoing[M](ready: Ready, kind: type[M], to: NodeId | None = None) -> list[M]:
     """Messages of that kind, before and after the sync alike."""
     return [
         message
@@ -358,7 +355,7 @@ class Network:
         assert self.cores[name].role is Role.LEADER, f"{name} is {self.cores[name].role}"
         return self.cores[name]
 
-    def sent(self, kind: type[M], sender: NodeId | None = None, to: NodeId | None = None) -> list[M]:
+    def sent[M](self, kind: type[M], sender: NodeId | None = None, to: NodeId | None = None) -> list[M]:
         """All messages of that kind that were ever sent, lost ones too."""
         return [
             message
