@@ -4,6 +4,7 @@ import os
 import signal
 import threading
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from itertools import repeat
 
 import psutil
@@ -150,18 +151,12 @@ def test_children_find_the_replica_that_differs(tmp_path):
         assert [world.state(name) == REFUSES for name in NAMES] == [False, False, True]
 
 
-def test_strict_warnings_do_not_raise_after_the_fork(monkeypatch):
-    def fork(fork=os.fork):
-        """As Python does beside threads."""
-        if pid := fork():
-            text = f"This process (pid={HERE}) is multi-threaded, use of fork() may lead to deadlocks"
-            warnings.warn(text, DeprecationWarning, stacklevel=2)
-        return pid
-
-    monkeypatch.setattr(os, "fork", fork)
+def test_strict_warnings_do_not_raise_after_the_fork():
     warnings.simplefilter("error")
     forks = Forks(lambda: 0.0)
-    assert b"".join(forks.run(iter([b"state"]))) == b"state"
+    with ThreadPoolExecutor() as pool:
+        pool.submit(int).result()  # Python warns only beside a thread
+        assert b"".join(forks.run(iter([b"state"]))) == b"state"
     forks.collect(waits=True)
     with pytest.raises(DeprecationWarning):  # the program's own forks still warn
         warnings.warn("This process (pid=1) is multi-threaded", DeprecationWarning, stacklevel=1)
