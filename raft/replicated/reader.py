@@ -172,16 +172,48 @@ class Reader:
             _making(own.tag, own.settle, value, given)
 
     def _fill_late(self) -> None:
+        late = self._parts_first()
         for _ in range(FILL_ROUNDS):
-            for value, items in reversed(self._late.values()):
+            for value, items in late:
                 if type(value) is not frozenset:
                     value.clear()
                     with suppress(Exception):
-                        BUILT_IN[type(value)].fill(value, items)  # type: ignore[misc]
-            wrong = [_keys(*each) for each in self._late.values() if not _is_whole(*each)]
+                        BUILT_IN[type(value)].fill(value, self._with_new_keys(value, items))  # type: ignore[misc]
+            wrong = [_keys(*each) for each in self._late.values() if not self._is_whole(*each)]
             if not wrong:
                 return
         raise _bad_keys(wrong[0])
+
+    def _parts_first(self) -> list[tuple[Any, list[Any]]]:
+        """Orders the late containers, so that a hash finds its parts filled unless they form a cycle."""
+        order, seen, stack = [], set(), [(value, False) for value, _ in self._late.values()]
+        while stack:
+            value, is_done = stack.pop()
+            if is_done:
+                order.append(self._late[id(value)])
+            elif id(value) in self._open and id(value) not in seen:
+                seen.add(id(value))
+                if id(value) in self._late:
+                    stack += [(value, True), *((each, False) for each in self._late[id(value)][1])]
+                    continue
+                with suppress(Exception):  # an unknown type, or a field that waits for its setter
+                    kind = self._types.by_type[type(value)]
+                    parts = kind.content(value)[1] if kind.content else kind.parts(value)
+                    stack += [(each, False) for each in parts]
+        return order
+
+    def _with_new_keys(self, value: Any, items: list[Any]) -> list[Any]:
+        """Each try hashes copies, because a tuple would keep the hash of a try that came too early."""
+        made: dict[int, Any] = {}
+        keys, copy = slice(None, None, 2 if isinstance(value, dict) else 1), items.copy()
+        copy[keys] = [self._types.remade(key, made) if id(key) in self._open else key for key in items[keys]]
+        return copy
+
+    def _is_whole(self, value: Any, items: list[Any]) -> bool:
+        with suppress(Exception):
+            keys = _keys(value, self._with_new_keys(value, items))
+            return len(value) == len(keys) and all(key in value for key in keys)
+        return False
 
     def _make(self, array: list[Any]) -> Any:
         kind = _BY_TAG.get(tag := array.pop(0))
@@ -332,13 +364,6 @@ def _other_type(tag: object, own: Own | None) -> Outdated:
 
 def _keys(value: object, items: list[Any]) -> list[Any]:
     return items[::2] if isinstance(value, dict) else items
-
-
-def _is_whole(value: Any, items: list[Any]) -> bool:
-    keys = _keys(value, items)
-    with suppress(Exception):
-        return len(value) == len(keys) and all(key in value for key in keys)
-    return False
 
 
 def _bad_keys(keys: list[Any]) -> Outdated:
