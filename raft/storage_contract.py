@@ -7,6 +7,7 @@ The check opens it again, as a process does after a clean shutdown or after a cr
     def test_my_storage(check, tmp_path):
         check(lambda: MyStorage(tmp_path / "storage"))
 
+They play a kill by dropping a storage without close(), so expect a ResourceWarning.
 The checks cannot cut the power. Your design must ensure that synced data survives that.
 """
 

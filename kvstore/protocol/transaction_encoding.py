@@ -39,7 +39,7 @@ _SMALL_BYTES: Final = 16_384
 _MAX_ITEMS: Final = 12  # of an operation
 _SHORT_ITEMS: Final = 8
 
-# All threads share it, so it gets no named tuple: see the packer in `frames.py`.
+# All threads share it: see the packer in `frames.py`.
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 MALFORMED_LIST: Final = error_result(

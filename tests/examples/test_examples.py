@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import ast
+import gc
 import os
 import subprocess
 import sys
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 
@@ -96,7 +98,9 @@ def test_the_replicated_log_is_alike_everywhere_whatever_the_network_does(seed: 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
 def test_the_storage_in_sqlite(check: Callable[[Opener], None], tmp_path: Path) -> None:
-    check(lambda: SqliteStorage(tmp_path / "storage.sqlite"))
+    with warnings.catch_warnings(action="ignore", category=ResourceWarning):  # a kill closes nothing
+        check(lambda: SqliteStorage(tmp_path / "storage.sqlite"))
+        gc.collect()
 
 
 def without_base(storage_class: type) -> type:

@@ -83,9 +83,11 @@ def test_only_jobs_that_publish_may_write_and_they_run_no_code_of_the_repository
         assert not any("checkout" in step.get("uses", "") for step in job["steps"])
 
 
-def test_the_quick_tests_run_on_each_python_that_the_package_names() -> None:
-    job = yaml.safe_load(source(Path(".github/workflows/checks.yml")))["jobs"]["test"]
-    assert job["strategy"]["matrix"]["python"] == re.findall(r"Python :: (3\.\d+)", source(Path("setup.cfg")))
+def test_the_workflows_and_the_image_have_the_python_that_the_package_names() -> None:
+    [named] = re.findall(r"Python :: (3\.\d+)", source(Path("setup.cfg")))
+    files = *WORKFLOWS, Path(".github/actions/prepare/action.yml"), Path("deploy/container/Dockerfile")
+    used = re.findall(r'(?:python-version: "|FROM python:)([\d.]+)', "".join(map(source, files)))
+    assert set(used) == {named}
 
 
 def test_the_nightly_list_names_tests_that_exist_and_no_example_of_the_manual() -> None:
