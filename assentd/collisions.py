@@ -7,6 +7,7 @@ here. An `actors` or `raft` elsewhere on the path does no harm: see `namesakes`.
 
 from __future__ import annotations
 
+import csv
 from importlib import metadata, util
 from pathlib import Path
 
@@ -50,12 +51,13 @@ def _hiding_kvstore() -> str | None:
 def _own_file(package: str) -> tuple[Path, int] | None:
     """The `__init__.py` that Assent installed, and its size then. None if Assent runs from source."""
     try:
-        files = metadata.files(DISTRIBUTION) or []
+        own = metadata.distribution(DISTRIBUTION)
     except metadata.PackageNotFoundError:
         return None
-    for file in files:
-        if file.as_posix() == f"{package}/__init__.py" and file.size is not None:  # a clone records none
-            return Path(str(file.locate())), file.size
+    # `files` leaves out those that are missing. A clone has no RECORD.
+    for name, _, size in csv.reader((own.read_text("RECORD") or "").splitlines()):
+        if name == f"{package}/__init__.py" and size:
+            return Path(str(own.locate_file(name))), int(size)
     return None
 
 
