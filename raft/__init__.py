@@ -7,6 +7,9 @@ storage and state machine, and the errors. Replicas and rehearsals need the pack
 
 from __future__ import annotations
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from raft.actor_messages import Reason
 from raft.core import Core
 from raft.core.entries import (
@@ -56,10 +59,12 @@ from raft.state_machine import (
     WholeRestorer,
 )
 from raft.storage import BaseStorage, MemoryStorage, Storage, StorageError, StorageFailed
-lazy from raft.changes import Verb
-lazy from raft.rehearsal import NotDeterministic, Rehearsal
-lazy from raft.replica import Hooks, Replica, ReplicaSettings, make_key_file, recover
-lazy from raft.replicated import Replicated, command, query, replicate
+
+if TYPE_CHECKING:
+    from raft.changes import Verb
+    from raft.rehearsal import NotDeterministic, Rehearsal
+    from raft.replica import Hooks, Replica, ReplicaSettings, make_key_file, recover
+    from raft.replicated import Replicated, command, query, replicate
 
 __all__ = [
     "Abandonment",
@@ -128,6 +133,25 @@ __all__ = [
     "recover",
     "replicate",
 ]
+
+# The same names as for type checkers above, by their modules. Most need ZeroMQ, so they load at first use.
+# These are relative, because the package has another name beside a project's own `raft`.
+# With `lazy from`, Python would take them for submodules of that one.
+_LAZY = {
+    ".changes": ("Verb",),
+    ".rehearsal": ("NotDeterministic", "Rehearsal"),
+    ".replica": ("Hooks", "Replica", "ReplicaSettings", "make_key_file", "recover"),
+    ".replicated": ("Replicated", "command", "query", "replicate"),
+}
+
+if not TYPE_CHECKING:  # or type checkers would accept any name
+
+    def __getattr__(name: str) -> object:
+        for module, names in _LAZY.items():
+            if name in names:
+                return getattr(import_module(module, __name__), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
 
 try:
     from assentd.namesakes import give_way
