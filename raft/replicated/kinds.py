@@ -35,6 +35,14 @@ class Kind:
     nests: bool = False  # it cannot change, but its parts may be any values
 
 
+def rehashed(key: Any, levels: int = 8) -> Any:
+    """Returns the key with new tuples, as each keeps its first hash although a mutable part has changed."""
+    cls: Any = type(key)
+    if cls.__hash__ is not tuple.__hash__ or not levels or ATOMS.issuperset(map(type, key)):
+        return key
+    return tuple.__new__(cls, [rehashed(each, levels - 1) for each in tuple.__iter__(key)])
+
+
 def flat(mapping: Mapping[Any, Any]) -> Iterable[Any]:
     return chain.from_iterable(mapping.items())
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgpack
 
 from raft.core.errors import Outdated
-from raft.replicated.kinds import BUILT_IN, DEFINITION, REFERENCE, Kind
+from raft.replicated.kinds import BUILT_IN, DEFINITION, REFERENCE, Kind, rehashed
 from raft.replicated.notes import SHARED, Layout, parsed
 from raft.replicated.own_types import FLAGS, FROZEN, MEMBER, MUTABLE, TUPLE, Own, Types
 
@@ -178,8 +178,8 @@ class Reader:
                 if type(value) is not frozenset:
                     value.clear()
                     with suppress(Exception):
-                        BUILT_IN[type(value)].fill(value, self._with_new_keys(value, items))  # type: ignore[misc]
-            wrong = [_keys(*each) for each in self._late.values() if not self._is_whole(*each)]
+                        BUILT_IN[type(value)].fill(value, _with_fresh_keys(value, items))  # type: ignore[misc]
+            wrong = [_keys(*each) for each in self._late.values() if not _is_whole(*each)]
             if not wrong:
                 return
         raise _bad_keys(wrong[0])
@@ -201,19 +201,6 @@ class Reader:
                     parts = kind.content(value)[1] if kind.content else kind.parts(value)
                     stack += [(each, False) for each in parts]
         return order
-
-    def _with_new_keys(self, value: Any, items: list[Any]) -> list[Any]:
-        """Each try hashes copies, because a tuple would keep the hash of a try that came too early."""
-        made: dict[int, Any] = {}
-        keys, copy = slice(None, None, 2 if isinstance(value, dict) else 1), items.copy()
-        copy[keys] = [self._types.remade(key, made) if id(key) in self._open else key for key in items[keys]]
-        return copy
-
-    def _is_whole(self, value: Any, items: list[Any]) -> bool:
-        with suppress(Exception):
-            keys = _keys(value, self._with_new_keys(value, items))
-            return len(value) == len(keys) and all(key in value for key in keys)
-        return False
 
     def _make(self, array: list[Any]) -> Any:
         kind = _BY_TAG.get(tag := array.pop(0))
@@ -364,6 +351,22 @@ def _other_type(tag: object, own: Own | None) -> Outdated:
 
 def _keys(value: object, items: list[Any]) -> list[Any]:
     return items[::2] if isinstance(value, dict) else items
+
+
+def _with_fresh_keys(value: object, items: list[Any]) -> list[Any]:
+    """Replaces the tuples that an earlier round has hashed too early."""
+    fresh = items.copy()
+    for place in range(0, len(items), 2 if isinstance(value, dict) else 1):
+        if (key := rehashed(items[place])) is not items[place] and hash(key) != hash(items[place]):
+            fresh[place] = key
+    return fresh
+
+
+def _is_whole(value: Any, items: list[Any]) -> bool:
+    keys = _keys(value, items)
+    with suppress(Exception):
+        return len(value) == len(keys) and all(rehashed(key) in value for key in keys)
+    return False
 
 
 def _bad_keys(keys: list[Any]) -> Outdated:
