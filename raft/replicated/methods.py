@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache, update_wrapper
 from types import MethodType
@@ -79,7 +80,8 @@ class Method[**Arguments, Result]:
     def _mismatch(self, count: int, *names: str) -> str:
         """Says why a call with this many positional arguments and these keywords is wrong, if it is."""
         try:
-            inspect.signature(self.function).bind(*range(count + 1), **dict.fromkeys(names))
+            signature = inspect.signature(self.function, annotation_format=Format.FORWARDREF)
+            signature.bind(*range(count + 1), **dict.fromkeys(names))
         except TypeError as error:
             return str(error)
         return ""

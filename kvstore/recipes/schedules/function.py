@@ -6,6 +6,7 @@ May know: runs, and what Python tells about a function.
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Awaitable, Callable
 from types import MethodType
 from typing import Any
@@ -46,7 +47,9 @@ def _takes_run(function: Callable[..., object]) -> bool:
     if wrapped is not None and inspect.ismethod(function):
         wrapped = MethodType(wrapped, function.__self__)
     try:
-        signature = inspect.signature(function, follow_wrapped=wrapped is None)
+        signature = inspect.signature(
+            function, follow_wrapped=wrapped is None, annotation_format=Format.FORWARDREF
+        )
     except ValueError:  # some built-in functions do not tell
         return wrapped is not None and _takes_run(wrapped)
     without, with_run = _accepts(signature), _accepts(signature, None)
