@@ -6,6 +6,7 @@ import gc
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
+from graphlib import CycleError, TopologicalSorter
 from itertools import islice
 from typing import Any, Final
 
@@ -90,6 +91,8 @@ class Reader:
             self.shared = {own.tag for tag in shared if (own := self._plans.get(tag, (None,))[0])}
         if self._unset:
             self._run_setters()
+        elif len(self._late) > 1:
+            self._sort_late()
         if self._late:
             self._fill_late()
         items: list[Any] = self._found[0]
@@ -171,36 +174,40 @@ class Reader:
             own, value, given = self._unset.pop()
             _making(own.tag, own.settle, value, given)
 
+    def _sort_late(self) -> None:
+        """Lets a key's own containers be filled before its holder. A cycle leaves the order of the stream."""
+        late = self._late
+        graph: dict[int, list[int]] = {}
+        waiting = [key for each in late.values() for key in _keys(*each) if id(key) in self._open]
+        while waiting:
+            if id(value := waiting.pop()) not in graph:
+                parts = late[id(value)][1] if id(value) in late else self._hashed_parts(value)
+                parts = [each for each in parts if id(each) in self._open or type(each) is dict]  # or vars()
+                graph[id(value)] = [*map(id, parts)]
+                waiting += parts
+        if not graph.keys().isdisjoint(late):
+            for holder, each in late.items():
+                graph.setdefault(holder, [*map(id, _keys(*each))])
+            with suppress(CycleError):
+                order = [*TopologicalSorter(graph).static_order()]
+                self._late = {holder: late[holder] for holder in reversed(order) if holder in late}
+
+    def _hashed_parts(self, value: Any) -> list[Any]:
+        """Calls no property, which could remember what is still empty."""
+        own = self._types.by_type.get(type(value))
+        if isinstance(own, Own) and own.compared is not None:
+            return [getattr(value, name, None) for name in own.compared]
+        return gc.get_referents(value)
+
     def _fill_late(self) -> None:
-        late = self._parts_first()
         for _ in range(FILL_ROUNDS):
-            for value, items in late:
-                if type(value) is not frozenset:
-                    value.clear()
-                    with suppress(Exception):
-                        BUILT_IN[type(value)].fill(value, _with_fresh_keys(value, items))  # type: ignore[misc]
-            wrong = [_keys(*each) for each in self._late.values() if not _is_whole(*each)]
+            filled = [(*each, _fill_anew(*each)) for each in reversed(self._late.values())]
+            wrong = [
+                _keys(value, items) for value, items, hashes in filled if not _is_whole(value, items, hashes)
+            ]
             if not wrong:
                 return
-        raise _bad_keys(wrong[0])
-
-    def _parts_first(self) -> list[tuple[Any, list[Any]]]:
-        """Orders the late containers, so that a hash finds its parts filled unless they form a cycle."""
-        order, seen, stack = [], set(), [(value, False) for value, _ in self._late.values()]
-        while stack:
-            value, is_done = stack.pop()
-            if is_done:
-                order.append(self._late[id(value)])
-            elif id(value) in self._open and id(value) not in seen:
-                seen.add(id(value))
-                if id(value) in self._late:
-                    stack += [(value, True), *((each, False) for each in self._late[id(value)][1])]
-                    continue
-                with suppress(Exception):  # an unknown type, or a field that waits for its setter
-                    kind = self._types.by_type[type(value)]
-                    parts = kind.content(value)[1] if kind.content else kind.parts(value)
-                    stack += [(each, False) for each in parts]
-        return order
+        raise _bad_keys(wrong[-1])
 
     def _make(self, array: list[Any]) -> Any:
         kind = _BY_TAG.get(tag := array.pop(0))
@@ -353,19 +360,28 @@ def _keys(value: object, items: list[Any]) -> list[Any]:
     return items[::2] if isinstance(value, dict) else items
 
 
-def _with_fresh_keys(value: object, items: list[Any]) -> list[Any]:
-    """Replaces the tuples that an earlier round has hashed too early."""
-    fresh = items.copy()
-    for place in range(0, len(items), 2 if isinstance(value, dict) else 1):
-        if (key := rehashed(items[place])) is not items[place] and hash(key) != hash(items[place]):
-            fresh[place] = key
-    return fresh
-
-
-def _is_whole(value: Any, items: list[Any]) -> bool:
-    keys = _keys(value, items)
+def _fill_anew(value: Any, items: list[Any]) -> list[int] | None:
+    """Returns the hashes under which the keys now lie, if it has filled the container."""
+    if type(value) is frozenset:
+        return None
+    value.clear()
     with suppress(Exception):
-        return len(value) == len(keys) and all(rehashed(key) in value for key in keys)
+        fresh, hashes = items.copy(), []
+        for place in range(0, len(items), 2 if isinstance(value, dict) else 1):
+            hashes.append(hash(key := rehashed(items[place])))
+            if key is not items[place] and hashes[-1] != hash(items[place]):  # an earlier round was too early
+                fresh[place] = key
+        BUILT_IN[type(value)].fill(value, fresh)  # type: ignore[misc]
+        return hashes
+    return None
+
+
+def _is_whole(value: Any, items: list[Any], hashes: list[int] | None) -> bool:
+    """A lookup would not tell of a changed hash that leads to the same slot."""
+    keys = map(rehashed, stored := _keys(value, items))
+    with suppress(Exception):
+        is_found = all(key in value for key in keys) if hashes is None else hashes == [*map(hash, keys)]
+        return is_found and len(value) == len(stored)
     return False
 
 
