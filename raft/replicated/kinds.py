@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
+from enum import Enum
 from functools import lru_cache, partial
 from itertools import chain
 from typing import Any, Final
@@ -20,6 +21,7 @@ LONG_BYTES: Final = 256  # from this length on, it matters whether a string is s
 # A step takes about a millisecond. Each value counts for more than its size.
 STEP_BYTES: Final = 256 << 10
 VALUE_COST_BYTES: Final = 128
+_RENEWED_LEVELS: Final = 8  # of tuples within a key, which may be a chain beyond the limit of recursion
 _SEASONS: Final = [datetime(year, month, 1) for year in (1980, 2025) for month in (1, 7)]
 
 
@@ -35,12 +37,19 @@ class Kind:
     nests: bool = False  # it cannot change, but its parts may be any values
 
 
-def rehashed(key: Any, levels: int = 8) -> Any:
-    """Returns the key with new tuples, as each keeps its first hash although a mutable part has changed."""
-    cls: Any = type(key)
-    if cls.__hash__ is not tuple.__hash__ or not levels or ATOMS.issuperset(map(type, key)):
-        return key
-    return tuple.__new__(cls, [rehashed(each, levels - 1) for each in tuple.__iter__(key)])
+def rehashed(keys: Iterable[Any]) -> list[Any]:
+    """Returns the keys with new tuples, as each keeps its first hash although a mutable part has changed."""
+    made: dict[int, Any] = {}
+
+    def renew(key: Any, levels: int) -> Any:
+        cls: Any = type(key)
+        if cls.__hash__ is not tuple.__hash__ or ATOMS.issuperset(map(type, key)) or isinstance(key, Enum):
+            return key
+        if levels and id(key) not in made:
+            made[id(key)] = tuple.__new__(cls, [renew(each, levels - 1) for each in tuple.__iter__(key)])
+        return made.get(id(key), key)
+
+    return [renew(key, _RENEWED_LEVELS) for key in keys]
 
 
 def flat(mapping: Mapping[Any, Any]) -> Iterable[Any]:

@@ -80,7 +80,7 @@ class Method[**Arguments, Result]:
     def _mismatch(self, count: int, *names: str) -> str:
         """Says why a call with this many positional arguments and these keywords is wrong, if it is."""
         try:
-            signature = inspect.signature(self.function, annotation_format=Format.STRING)
+            signature = inspect.signature(self.function, annotation_format=Format.FORWARDREF)
             signature.bind(*range(count + 1), **dict.fromkeys(names))
         except TypeError as error:
             return str(error)

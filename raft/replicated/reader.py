@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 
 import msgpack
@@ -89,10 +89,10 @@ class Reader:
             if loosened := shared & self._loosened:  # each holder would get a copy, but not at each replica
                 raise Outdated(f"the type {min(loosened)!r} as a frozen one, whose values are shared")
             self.shared = {own.tag for tag in shared if (own := self._plans.get(tag, (None,))[0])}
+        if len(self._late) > 1:
+            self._sort_late()
         if self._unset:
             self._run_setters()
-        elif len(self._late) > 1:
-            self._sort_late()
         if self._late:
             self._fill_late()
         items: list[Any] = self._found[0]
@@ -176,13 +176,14 @@ class Reader:
 
     def _sort_late(self) -> None:
         """Lets a key's own containers be filled before its holder. A cycle leaves the order of the stream."""
-        late = self._late
+        late, unset = self._late, {id(value): given for _, value, given in self._unset}
         graph: dict[int, list[int]] = {}
         waiting = [key for each in late.values() for key in _keys(*each) if id(key) in self._open]
         while waiting:
             if id(value := waiting.pop()) not in graph:
-                parts = late[id(value)][1] if id(value) in late else self._hashed_parts(value)
-                parts = [each for each in parts if id(each) in self._open or type(each) is dict]  # or vars()
+                found = late[id(value)][1] if id(value) in late else self._hashed_parts(value)
+                both = chain(found, unset.get(id(value), {}).values())
+                parts = [each for each in both if id(each) in self._open or type(each) is dict]  # or vars()
                 graph[id(value)] = [*map(id, parts)]
                 waiting += parts
         if not graph.keys().isdisjoint(late):
@@ -366,11 +367,11 @@ def _fill_anew(value: Any, items: list[Any]) -> list[int] | None:
         return None
     value.clear()
     with suppress(Exception):
-        fresh, hashes = items.copy(), []
-        for place in range(0, len(items), 2 if isinstance(value, dict) else 1):
-            hashes.append(hash(key := rehashed(items[place])))
-            if key is not items[place] and hashes[-1] != hash(items[place]):  # an earlier round was too early
-                fresh[place] = key
+        fresh, step, keys = items.copy(), 2 if isinstance(value, dict) else 1, _keys(value, items)
+        hashes = [*map(hash, copies := rehashed(keys))]
+        for place, (key, copy) in enumerate(zip(keys, copies)):
+            if copy is not key and hashes[place] != hash(key):  # an earlier round was too early
+                fresh[place * step] = copy
         BUILT_IN[type(value)].fill(value, fresh)  # type: ignore[misc]
         return hashes
     return None
@@ -378,10 +379,10 @@ def _fill_anew(value: Any, items: list[Any]) -> list[int] | None:
 
 def _is_whole(value: Any, items: list[Any], hashes: list[int] | None) -> bool:
     """A lookup would not tell of a changed hash that leads to the same slot."""
-    keys = map(rehashed, stored := _keys(value, items))
     with suppress(Exception):
+        keys = rehashed(_keys(value, items))
         is_found = all(key in value for key in keys) if hashes is None else hashes == [*map(hash, keys)]
-        return is_found and len(value) == len(stored)
+        return is_found and len(value) == len(keys)
     return False
 
 

@@ -48,7 +48,7 @@ def _takes_run(function: Callable[..., object]) -> bool:
         wrapped = MethodType(wrapped, function.__self__)
     try:
         signature = inspect.signature(
-            function, follow_wrapped=wrapped is None, annotation_format=Format.STRING
+            function, follow_wrapped=wrapped is None, annotation_format=Format.FORWARDREF
         )
     except ValueError:  # some built-in functions do not tell
         return wrapped is not None and _takes_run(wrapped)

@@ -1,6 +1,6 @@
 """Python evaluates annotations only on demand, so they may name what only a type checker imports."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 from raft import Replicated, command
 from raft.replicated.calls import Calls
@@ -8,10 +8,12 @@ from raft.replicated.calls import Calls
 if TYPE_CHECKING:
     from decimal import Context
 
+LIMIT = 10
+
 
 class Map(Replicated):
     @command
-    def mark(self, place: int, context: Context | None = None) -> None:
+    def mark(self, place: Annotated[int, f"below {LIMIT}"], context: Context | None = None) -> None:
         self.place = place
 
 
