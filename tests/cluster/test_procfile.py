@@ -91,10 +91,17 @@ def test_a_second_start_announces_nothing_and_a_closed_terminal_ends_all(tmp_pat
         )
         assert (second.returncode, second.stdout) == (1, "") and "run already" in second.stderr
         started = psutil.Process(process.pid).children(recursive=True)
-        for each in [psutil.Process(process.pid), *psutil.Process(process.pid).children()]:
-            each.kill()  # honcho has a process of its own for each entry
+        # honcho has a process of its own for each entry, below a fork server. The entries leave the terminal.
+        for each in [psutil.Process(process.pid), *filter(shares_our_terminal, started)]:
+            each.kill()
         process.wait(WAIT_SECONDS)
         wait_for(lambda: not any(map(is_alive, started)), log.read_text)
+
+
+def shares_our_terminal(process):
+    with suppress(ProcessLookupError):
+        return os.getsid(process.pid) == os.getsid(0)
+    return False
 
 
 def is_alive(process):
