@@ -85,7 +85,9 @@ def flip_entry(directory: Path) -> Path:
 
 
 def flip_snapshot(directory: Path) -> Path:
-    path = max((directory / "wal").glob("snapshot-*"))
+    *older, path = sorted((directory / "wal").glob("snapshot-*-*"))
+    for each in older:  # on a slow machine, the log can still reach back to one
+        each.unlink()
     path.write_bytes(flip_snapshot_chunk(path.read_bytes(), Random(2)))
     return path
 
