@@ -10,7 +10,6 @@ from typing import Annotated, Any, Literal
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
-import pydantic_settings
 import pytest
 from hypothesis import HealthCheck, given
 from hypothesis import settings as hypothesis_settings
@@ -29,7 +28,7 @@ from pydantic import (
     ValidationError,
     create_model,
 )
-from pydantic_settings import BaseSettings
+from pydantic_settings import BaseSettings, NoDecode
 
 from kvstore.cli.formats.tree import flatten
 from kvstore.recipes.settings import CacheSource, _maker
@@ -74,7 +73,6 @@ class Dog(BaseModel):
 
 
 SPLIT = BeforeValidator(lambda value: value.split(",") if isinstance(value, str) else value)
-NO_DECODE = getattr(pydantic_settings, "NoDecode", None)
 # Each type with texts that are meant for it.
 TYPES = [
     (str, ["null", "1", '"a"', "[1]"]),
@@ -95,9 +93,9 @@ TYPES = [
     (dict[str, Any], ['{"A": false, "b": [1]}']),
     (dict[str, int], ['{"0": 1}']),
     (Json[list[int]], ["[1]"]),
-    (Annotated[list[int], NO_DECODE, SPLIT], ["443", "80,443"]),
-    (Annotated[list[str], NO_DECODE, SPLIT], ["123456"]),
-    (Annotated[list[int], NO_DECODE, BeforeValidator(lambda text: json.loads(text))], ["[1]"]),
+    (Annotated[list[int], NoDecode, SPLIT], ["443", "80,443"]),
+    (Annotated[list[str], NoDecode, SPLIT], ["123456"]),
+    (Annotated[list[int], NoDecode, BeforeValidator(lambda text: json.loads(text))], ["[1]"]),
     (Pair, ['{"left": 1}', '{"Left": 2, "names": ["1"]}']),
     (Pair | None, ['{"LEFT": 1}', "nil"]),
     (Annotated[Cat | Dog, Field(discriminator="kind")], ['{"kind": "cat", "chip": "12"}']),
@@ -128,8 +126,6 @@ def fields_and_texts(draw, depth=0):
         alias, written = draw(
             st.sampled_from([(None, name)] * 3 + [(f"{name}1", f"{name}1"), (choices, f"{name}2")])
         )
-        if depth and NO_DECODE is None:  # the environment of such old releases overlooks nested aliases
-            alias, written = None, name
         written = draw(st.sampled_from([written, written, written.upper()]))
         if depth < 2 and draw(st.integers(0, 3)) == 0:
             inner, below = draw(fields_and_texts(depth + 1))
@@ -161,6 +157,12 @@ def test_keys_give_what_the_environment_gives(drawn, options):
     with patch.dict(os.environ, clear=True):
         for values in (paths, variables):  # the latter are those of an imported .env file
             assert plain(model_of(model, values)) == plain(wanted), values
+
+
+def test_a_validator_of_a_strict_model_gets_the_text_that_it_needs():
+    inner = one(one(Annotated[list[int], NoDecode, BeforeValidator(json.loads)]))
+    model = one(inner, type("Base", (BaseSettings,), {"model_config": {"strict": True}}))
+    assert model_of(model, {"x/x/x": "[1]"}).x.x.x == [1]
 
 
 def plain(value):
@@ -244,7 +246,7 @@ def test_a_model_comes_back_from_its_imported_file_and_from_keys_of_json(flag, i
         (Any, [True, "a"]),
         (list[str] | str, ["1", "b"]),
         (Sequence[str], ["1", "2"]),
-        (Annotated[list[str], NO_DECODE, SPLIT], []),
+        (Annotated[list[str], NoDecode, SPLIT], []),
         (tuple[str, StrictInt], ["1", 2]),
         (RootModel[list[StrictInt]], [1]),
         (str | None, None),
@@ -259,7 +261,7 @@ def test_an_imported_value_keeps_its_types(base, annotation, value):
 
 @pytest.mark.parametrize("values", [{"x": '{"0": "a"}'}, {"x/~20": "a"}, {"x/7": "a"}, {"x": '["a"]'}])
 def test_a_list_is_read_in_each_form_that_release_0_4_took(values):
-    assert model_of(one(Annotated[list[str], NO_DECODE, SPLIT], BaseSettings), values).x == ["a"]
+    assert model_of(one(Annotated[list[str], NoDecode, SPLIT], BaseSettings), values).x == ["a"]
 
 
 @pytest.mark.parametrize("annotation", [int, float, int | None, Literal[0, 1]])
