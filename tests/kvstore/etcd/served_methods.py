@@ -6,7 +6,7 @@ import asyncio
 import struct
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any
@@ -169,12 +169,13 @@ def with_served(scenario: Callable[[Served], Awaitable[None]]) -> None:
             lambda: Http2Protocol(connections, desk, methods, gateway), "127.0.0.1", 0
         )
         ports = (server.sockets[0].getsockname()[1] for server in (http1, http2))
-        async with asyncio.timeout(WAIT_SECONDS), http1, http2:
-            served = Served(desk, *ports, connections)
-            try:
-                await scenario(served)
-            finally:
-                await served.close()
+        with closing(http1), closing(http2):  # their own blocks would wait for a connection that is stuck
+            async with asyncio.timeout(WAIT_SECONDS):
+                served = Served(desk, *ports, connections)
+                try:
+                    await scenario(served)
+                finally:
+                    await served.close()
 
     asyncio.run(main())
 

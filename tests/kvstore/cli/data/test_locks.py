@@ -10,7 +10,7 @@ import struct
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -409,6 +409,22 @@ def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None
         os.kill(os.getpgid(running[0]), signal.SIGKILL)
         ended(process, exit_codes.LOCK_LOST)
         wait_for(lambda: not any(is_running(each) for each in running))
+
+
+@pytest.mark.full
+@pytest.mark.linux
+@pytest.mark.parametrize("victim", ["holder", "guard"])
+def test_a_command_that_has_left_its_group_ends_all_the_same(cluster: FakeCluster, victim: str) -> None:
+    """When the guard dies, the kernel kills only its group."""
+    command = "setsid", "sh", "-c", STUBBORN.replace("sleep 60", "sleep 600")
+    with started(cluster.endpoints, "lock", "/lock", "--ttl", "60", "--", *command) as process:
+        running = [int(word) for word in line_of(process).split()]
+        try:
+            os.kill(process.pid if victim == "holder" else psutil.Process(running[0]).ppid(), signal.SIGKILL)
+            wait_for(lambda: not any(is_running(each) for each in running))
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(running[0], signal.SIGKILL)
 
 
 @pytest.mark.full
