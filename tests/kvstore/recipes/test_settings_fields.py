@@ -165,6 +165,17 @@ def test_a_validator_of_a_strict_model_gets_the_text_that_it_needs():
     assert model_of(model, {"x/x/x": "[1]"}).x.x.x == [1]
 
 
+class Strict(BaseSettings, strict=True):
+    hosts: Annotated[list[str] | str, AfterValidator(lambda hosts: hosts[0] and hosts)]
+    ports: Annotated[list[int], NoDecode, BeforeValidator(lambda text: json.loads(text))] = "[]"
+
+
+def test_a_failed_validator_of_a_strict_model_turns_no_other_value_into_text():
+    assert model_of(Strict, {"hosts": '["a"]', "ports": "[1]"}).hosts == ["a"]
+    with pytest.raises(IndexError):
+        model_of(Strict, {"hosts": "[]"})
+
+
 def plain(value):
     """Tells 1 from True. A nested model without any known field counts as none."""
     if isinstance(value, BaseModel):
