@@ -229,3 +229,34 @@ def test_a_clean_stop_waits_for_a_command_that_a_slow_disk_has_put_off(world):
     assert actor._core.last_index == last_index
     assert not actor.may_stop()
     assert actor._core.last_index == last_index + 1
+
+
+def start_beside_a_late_peer(world, program, *, peer_program=Seats):
+    """n2 has sold a seat. The fingerprint of n3 is older, and stays so until its state is read again."""
+    world.restart("n2", program=peer_program)
+    world.states()
+    world.stop("n1")
+    world.at("n2").sell("1A", "ANN")  # the same for both programs
+    world.run(1)
+    late = world.replicas["n3"]._system._by_name["applier"].actor._comparison
+    late.glance = late.look_if_idle = lambda *_, **__: None
+    world.at("n2").sell("2B", "Bob")
+    world.start("n1", program)
+    return late
+
+
+@pytest.mark.parametrize(
+    ("program", "peer_program", "state"),
+    [(Shouting, Seats, REFUSES), (Seats, Shouting, {"1A": "ANN", "2B": "Bob"})],
+)
+def test_a_match_from_before_a_difference_waits_for_a_later_fingerprint(world, program, peer_program, state):
+    late = start_beside_a_late_peer(world, program, peer_program=peer_program)
+    with pytest.raises(Expired):
+        world.at("n1", 1).state()
+    del late.glance
+    assert world.state("n1") == state
+
+
+def test_a_peer_that_tells_no_later_fingerprint_does_not_stop_a_right_replica(world):
+    start_beside_a_late_peer(world, Seats, peer_program=Shouting)
+    assert world.at("n1", 4).state() == {"1A": "ANN", "2B": "Bob"}
