@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from raft import Expired, Fenced, StorageError, Verb, recover
+from raft import Expired, Fenced, StorageError, Verb, command, recover
 from raft.actor_messages import Propose
 from raft.guard import probation
 from raft.guard.comparison import Comparison
@@ -231,32 +231,68 @@ def test_a_clean_stop_waits_for_a_command_that_a_slow_disk_has_put_off(world):
     assert actor._core.last_index == last_index + 1
 
 
-def start_beside_a_late_peer(world, program, *, peer_program=Seats):
-    """n2 has sold a seat. The fingerprint of n3 is older, and stays so until its state is read again."""
+def lag(world, *names):
+    """Lets their fingerprints stay behind, as those of a large state do. Returns what ends that."""
+    late = [world.replicas[name]._system._by_name["applier"].actor._comparison for name in names]
+    for each in late:
+        each.glance = each.look_if_idle = lambda *_, **__: None
+    return lambda: [delattr(each, "glance") for each in late]
+
+
+BOTH = {"1A": "ANN", "2B": "Bob"}  # only the second sale tells the programs apart
+
+
+def start_beside_a_late_peer(world, program, peer_program, *, end="stop", has_match=True):
     world.restart("n2", program=peer_program)
     world.states()
-    world.stop("n1")
-    world.at("n2").sell("1A", "ANN")  # the same for both programs
     world.run(1)
-    late = world.replicas["n3"]._system._by_name["applier"].actor._comparison
-    late.glance = late.look_if_idle = lambda *_, **__: None
+    catch_up = None if has_match else lag(world, "n3")
+    world.restart("n1")
+    world.at("n1").sell("1A", "ANN")
+    world.run(1)
+    getattr(world, end)("n1")
+    world.run(1)
+    catch_up = catch_up or lag(world, "n3")
     world.at("n2").sell("2B", "Bob")
     world.start("n1", program)
-    return late
+    return catch_up
 
 
-@pytest.mark.parametrize(
-    ("program", "peer_program", "state"),
-    [(Shouting, Seats, REFUSES), (Seats, Shouting, {"1A": "ANN", "2B": "Bob"})],
-)
-def test_a_match_from_before_a_difference_waits_for_a_later_fingerprint(world, program, peer_program, state):
-    late = start_beside_a_late_peer(world, program, peer_program=peer_program)
+@pytest.mark.parametrize("has_match", [True, False])
+@pytest.mark.parametrize("end", ["stop", "crash"])
+@pytest.mark.parametrize(("programs", "state"), [((Shouting, Seats), REFUSES), ((Seats, Shouting), BOTH)])
+def test_a_peer_that_lags_behind_a_difference_is_asked_again(world, programs, state, end, has_match):
+    catch_up = start_beside_a_late_peer(world, *programs, end=end, has_match=has_match)
     with pytest.raises(Expired):
         world.at("n1", 1).state()
-    del late.glance
+    catch_up()
     assert world.state("n1") == state
 
 
 def test_a_peer_that_tells_no_later_fingerprint_does_not_stop_a_right_replica(world):
-    start_beside_a_late_peer(world, Seats, peer_program=Shouting)
-    assert world.at("n1", 4).state() == {"1A": "ANN", "2B": "Bob"}
+    start_beside_a_late_peer(world, Seats, Shouting, end="crash")
+    assert world.at("n1", 4).state() == BOTH
+
+
+class Asked(Seats):
+    @command
+    def has(self, buyer):
+        return buyer in self.sold.values()
+
+
+def test_a_wrong_peer_that_answers_again_first_is_no_witness_of_later_outcomes(tmp_path):
+    with World(tmp_path, Asked, size=5) as world:
+        world.restart("n2", "n3", program=type("Both", (Shouting, Asked), {}))
+        world.states()
+        world.stop("n1")
+        world.at("n2").sell("1A", "ANN")
+        world.run(1)
+        wrong, right = lag(world, "n3"), lag(world, "n4", "n5")
+        world.at("n2").sell("2B", "Bob")
+        world.start("n1")
+        world.run(0.6)
+        assert world.at("n5").has("Bob")
+        wrong()
+        world.run(0.6)
+        right()
+        assert world.state("n1") == BOTH
