@@ -231,9 +231,13 @@ def test_a_clean_stop_waits_for_a_command_that_a_slow_disk_has_put_off(world):
     assert actor._core.last_index == last_index + 1
 
 
+def applier_of(world, name):
+    return world.replicas[name]._system._by_name["applier"].actor
+
+
 def lag(world, *names):
     """Lets their fingerprints stay behind, as those of a large state do. Returns what ends that."""
-    late = [world.replicas[name]._system._by_name["applier"].actor._comparison for name in names]
+    late = [applier_of(world, name)._comparison for name in names]
     for each in late:
         each.glance = each.look_if_idle = lambda *_, **__: None
     return lambda: [delattr(each, "glance") for each in late]
@@ -296,3 +300,16 @@ def test_a_wrong_peer_that_answers_again_first_is_no_witness_of_later_outcomes(t
         world.run(0.6)
         right()
         assert world.state("n1") == BOTH
+
+
+def test_a_second_answer_beyond_the_log_holds_no_local_query_up_without_a_leader(world):
+    catch_up = start_beside_a_late_peer(world, Seats, Shouting)
+    world.run(0.6)
+    world.cut_off = {"n1"}
+    world.at("n2").sell("3C", "CY")
+    catch_up()
+    world.run(0.3)
+    guard = applier_of(world, "n1")
+    guard._probation.hear("n3", applier_of(world, "n3")._journal.record)  # just before the link broke
+    assert not guard._probation.second_question.peers
+    assert world.at("n1").state.local() == BOTH
