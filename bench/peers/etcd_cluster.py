@@ -66,8 +66,12 @@ def etcd_version(binary: Path) -> str:
 def call(url: str, method: str, request: dict[str, Any], timeout_seconds: float = 5.0) -> dict[str, Any]:
     """Calls etcd's JSON gateway, such as "kv/range" with {"key": …}. Keys and values are base64."""
     body = json.dumps(request).encode()
-    with urllib.request.urlopen(f"{url}/v3/{method}", body, timeout_seconds) as answer:
-        decoded: dict[str, Any] = json.load(answer)
+    try:
+        with urllib.request.urlopen(f"{url}/v3/{method}", body, timeout_seconds) as answer:
+            decoded: dict[str, Any] = json.load(answer)
+    except urllib.error.HTTPError as refusal:
+        refusal.close()  # it holds the connection
+        raise
     return decoded
 
 

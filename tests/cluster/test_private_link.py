@@ -6,6 +6,7 @@ import asyncio
 import base64
 import json
 import sys
+import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
@@ -28,6 +29,9 @@ def post(port: int, path: str, **fields: bytes) -> Any:
     try:
         with opener.open(f"http://127.0.0.1:{port}/v3/kv/{path}", body, timeout=30) as answer:
             return json.load(answer)
+    except urllib.error.HTTPError as refusal:
+        refusal.close()  # it holds the connection
+        return None
     except OSError:
         return None
 
