@@ -21,7 +21,8 @@ from kvstore.node.wiring import build_system
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.admin import AdminRequest, Membership, decode_membership, encode_admin
 from kvstore.system.key_files import ClusterKeys
-from raft.core.ready import Right
+from raft.core.core import Core
+from raft.core.ready import Right, Role
 from raft.fence_mark import MemoryFence
 from raft.storage import MemoryStorage
 
@@ -169,11 +170,15 @@ class MemoryCluster:
         assert isinstance(fields, dict)
         return fields
 
+    def core(self, name: str) -> Core:
+        return self.systems[name]._by_name["replication"].actor._core
+
     def leader(self) -> str:
         """The leader, once there is one and it has committed something."""
         for _ in range(400):
             self.run(STEP_SECONDS)
-            for name in self.systems:
+            # To ask each node in each step would cost ten times as much as the election.
+            for name in [name for name in self.systems if self.core(name).role is Role.LEADER]:
                 status = self.status(name)
                 if status["role"] == "leader" and status["applied_index"]:
                     return name

@@ -25,9 +25,6 @@ class Frugal(MemoryCluster):
         super().start(name)
         self.core(name).config = replace(self.core(name).config, max_held_bytes=HELD_BYTES)
 
-    def core(self, name):
-        return self.systems[name]._by_name["replication"].actor._core
-
     def digest(self, name):
         return self.systems[name]._by_name["applier"].actor._store.digest()
 
