@@ -161,11 +161,11 @@ def pages(scene: Scene, *, is_vouched_for: bool) -> list[tuple[str, int, int]]:
     if not is_begun(scene):
         return places
     for name in scene.segments if is_vouched_for else scene.segments[-1:]:
-        content = scene.content(name)
+        content, records = scene.content(name), scene.records(name)
         for size in (SECTOR_BYTES, PAGE_BYTES):
             for start in range(0, len(content), size):
                 stop = min(start + size, len(content))
-                touched = any(r.start < stop and r.stop > start for r in scene.records(name))
+                touched = any(r.start < stop and r.stop > start for r in records)
                 if not (touched or start < SEGMENT_HEAD_BYTES) or not any(content[start:stop]):
                     continue
                 if scene.is_vouched_for(name, start, stop) == is_vouched_for:

@@ -7,7 +7,7 @@ import ast
 import pytest
 
 from tests.mutants.registry import ROOT, BadBug, Bug, Edit, all_bugs, parse
-from tests.project.suite import known_test_ids
+from tests.project.suite import is_known_test
 
 BUGS = all_bugs()
 
@@ -18,7 +18,7 @@ def test_a_planted_bug_fits_the_tree(bug: Bug) -> None:
         assert name.split("/")[0] in ("actors", "raft", "kvstore"), f"{name} is not what is tested"
         assert ast.parse(text, name)
     for check in bug.checks:
-        assert check in known_test_ids(), f"{check} does not exist"
+        assert is_known_test(check), f"{check} does not exist"
 
 
 def test_there_are_many_and_each_has_a_name_of_its_own() -> None:

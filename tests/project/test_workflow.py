@@ -12,7 +12,7 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.project.suite import known_test_ids
+from tests.project.suite import is_known_test
 from tests.project.tree import ROOT, source, text_files
 from tests.selection import NIGHTLY, read_nightly
 
@@ -92,7 +92,7 @@ def test_the_workflows_and_the_image_have_the_python_that_the_package_names() ->
 
 def test_the_nightly_list_names_tests_that_exist_and_no_example_of_the_manual() -> None:
     listed = read_nightly(ROOT)
-    assert {name.partition("[")[0] for name in listed} - known_test_ids() == set(), f"correct {NIGHTLY}"
+    assert [name for name in listed if not is_known_test(name.partition("[")[0])] == [], f"correct {NIGHTLY}"
     assert [name for name in listed if listed[name] and name.startswith("tests/docs/")] == []
 
 
