@@ -9,6 +9,7 @@ Nothing of unbounded length may stand between a deadline and its signal: each lo
 
 from __future__ import annotations
 
+import errno
 import gc
 import os
 import select
@@ -27,6 +28,8 @@ SPARE_SECONDS: Final = 0.2  # from SIGKILL to the moment when another client may
 KILL_ROUNDS: Final = 50  # a process may fork just before it is killed
 PAUSE_SECONDS: Final = 0.02  # between two looks for what still lives
 LIKELY_DESCRIPTORS: Final = 4096  # are closed if the system does not list the open ones
+# After these errors, the search for a command goes on in the next folder of the PATH.
+PASSED_OVER: Final = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ESTALE, errno.ENODEV, errno.ETIMEDOUT
 PASSED_ON: Final = (
     signal.SIGHUP,
     signal.SIGINT,
@@ -66,19 +69,39 @@ def run_guard(
             _close_others(told, reports)
         tie = Tie()
         tie.take_own_group()
-        no_input = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)] if is_detached else []
         try:
-            child = os.posix_spawnp(
-                command[0], command, environment, file_actions=no_input, setsigdef=defaults
-            )
+            if not (child := os.fork()):
+                for each in defaults:
+                    signal.signal(each, signal.SIG_DFL)
+                if is_detached:
+                    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+                # If the guard is killed, only this id leads to a command that has left the group.
+                _report(reports, STARTED, os.getpid())
+                _execute(command, environment)
         except OSError as error:
             _report(reports, FAILED, error.errno or 0)
+        except ValueError:  # an empty name, or a zero byte
+            _report(reports, FAILED, errno.EINVAL)
         else:
             _close_others(told, reports, *tie.descriptors)
-            _report(reports, STARTED, child)
             _stand_guard(told, reports, child, readable_signals(), tie)
     finally:
-        os._exit(0)
+        os._exit(1)
+
+
+def _execute(command: tuple[str, ...], environment: Mapping[bytes, bytes]) -> NoReturn:
+    """Like `os.execvpe`, which takes the lock of the warnings. Raises OSError."""
+    folders = [""] if "/" in command[0] else os.environ.get("PATH", os.defpath).split(":")
+    reason = errno.ENOENT
+    for folder in folders:
+        try:
+            os.execve(os.path.join(folder, command[0]), command, environment)
+        except OSError as error:
+            if len(folders) == 1 or error.errno not in PASSED_OVER:
+                raise
+            if error.errno == errno.EACCES:
+                reason = errno.EACCES
+    raise OSError(reason, os.strerror(reason))
 
 
 def _close_others(*kept: int) -> None:

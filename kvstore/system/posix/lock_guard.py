@@ -49,6 +49,7 @@ class Guard:
         self._is_command_only = is_command_only  # if so, only Ctrl-C and Ctrl-Z go to its children
         self._told, self._writer = os.pipe()
         self._reports = -1
+        self._program = ""
         self._group = 0  # the guard's process id
         self._child = 0  # the command's, while it runs. Until then the group's number is not free for others
         self._early: list[int] = []  # signals that came before the command began
@@ -101,6 +102,7 @@ class Guard:
     ) -> int | None:
         if not (seconds := remaining()):
             return None
+        self._program = command[0]
         self._tell(lease_now() + seconds)
         self._reports, reporter = os.pipe()
         # The guard takes no lock. As an error, the warning would come after the fork.
@@ -112,9 +114,7 @@ class Guard:
         told, self._told = self._told, -1
         os.close(told)
         try:
-            kind, number = self._next_report()
-            if kind == FAILED:
-                raise CommandUnusable(command[0], os.strerror(number))
+            _, number = self._next_report()
             self._child = number
             self._pass_early()
             code = self._wait(remaining, min(seconds / PARTS, LONGEST_PAUSE_SECONDS))
@@ -132,9 +132,12 @@ class Guard:
             os.write(self._writer, UNTIL.pack(until))
 
     def _next_report(self) -> tuple[int | None, int]:
-        """The kind is None when the guard has ended."""
+        """The kind is None when the guard has ended. Raises CommandUnusable."""
         word = os.read(self._reports, REPORT.size)
-        return REPORT.unpack(word) if word else (None, 0)
+        kind, number = REPORT.unpack(word) if word else (None, 0)
+        if kind == FAILED:
+            raise CommandUnusable(self._program, os.strerror(number))
+        return kind, number
 
     def _wait(self, remaining: Remaining, pause_seconds: float) -> int | None:
         while True:
@@ -166,7 +169,9 @@ class Guard:
 
     def _finish(self, code: int | None) -> int | None:
         if code is None:  # the guard may have been killed, and the command must not run without one
-            signal_all(self._group, signal.SIGKILL, self._child)
+            # A stopped parent still leads the search to its children, and a killed one does not.
+            found = signal_all(self._group, signal.SIGSTOP, self._child)
+            signal_each([-self._group, *found], signal.SIGKILL)
             return None
         if self._was_told_to_end(code):
             self._tell(0.0)
