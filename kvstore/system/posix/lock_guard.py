@@ -27,6 +27,7 @@ from kvstore.system.posix.guard_process import (
     OVER,
     PASSED_ON,
     REPORT,
+    STARTED,
     UNTIL,
     readable_signals,
     run_guard,
@@ -114,9 +115,6 @@ class Guard:
         told, self._told = self._told, -1
         os.close(told)
         try:
-            _, number = self._next_report()
-            self._child = number
-            self._pass_early()
             code = self._wait(remaining, min(seconds / PARTS, LONGEST_PAUSE_SECONDS))
             if code is not None and signal.SIGTERM in self._passed and not self._is_command_only:
                 self._await_descendants(remaining)
@@ -142,13 +140,17 @@ class Guard:
     def _wait(self, remaining: Remaining, pause_seconds: float) -> int | None:
         while True:
             if self._has_report(pause_seconds):
-                kind, status = self._next_report()
-                if kind != CHANGED:
+                kind, number = self._next_report()
+                if kind == STARTED:  # not always the first: a signal may stop or end the command before
+                    self._child = number
+                    self._pass_early()
+                elif kind != CHANGED:
                     return None
-                if not os.WIFSTOPPED(status):
-                    code = os.waitstatus_to_exitcode(status)
+                elif os.WIFSTOPPED(number):
+                    self._stopped(os.WSTOPSIG(number))
+                else:
+                    code = os.waitstatus_to_exitcode(number)
                     return code if code >= 0 else 128 - code
-                self._stopped(os.WSTOPSIG(status))
             signal_each([self._group], signal.SIGCONT)  # SIGSTOP for the command's group stops the guard, too
             seconds = remaining()
             self._tell(seconds and lease_now() + seconds)

@@ -9,7 +9,7 @@ import signal
 import pytest
 
 from kvstore.system.command_unusable import CommandUnusable
-from kvstore.system.posix import descendants, guard_process
+from kvstore.system.posix import descendants, guard_process, lock_guard
 from kvstore.system.posix.lock_guard import Guard
 from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import is_running
@@ -85,3 +85,25 @@ def test_the_command_is_looked_for_along_the_path(monkeypatch, tmp_path, path, n
     else:
         with pytest.raises(CommandUnusable, match=outcome):
             Guard().run(lambda: 600.0, (name,), os.environb)
+
+
+@pytest.mark.parametrize(("number", "code"), [("SIGKILL", 137), ("SIGTERM", 143), ("SIGSTOP", 7)])
+def test_a_signal_comes_before_the_command_has_told_its_id(monkeypatch, number, code):
+    report, guard, looks = guard_process._report, Guard(), itertools.count()
+
+    def signal_first(reports, kind, value=0):
+        if kind == guard_process.STARTED:
+            os.kill(os.getpid(), getattr(signal, number))
+        report(reports, kind, value)
+
+    def remaining():
+        assert next(looks) < 240, "the holder waits for a command that has ended"
+        return 600.0
+
+    def no_search(*arguments):
+        pytest.fail("the claim counts as lost")
+
+    monkeypatch.setattr(guard_process, "_report", signal_first)
+    monkeypatch.setattr(lock_guard, "signal_all", no_search)
+    monkeypatch.setattr(guard, "_stopped", lambda _: os.killpg(guard._group, signal.SIGCONT))
+    assert guard.run(remaining, ("sh", "-c", "exit 7"), os.environb) == code
