@@ -43,7 +43,7 @@ PASSED_ON: Final = (
 UNTIL: Final = struct.Struct("d")  # from the holder: a time on the lease clock, which all processes share
 OVER: Final = float("inf")  # in place of a time: the command has ended, and what it left behind may stay
 REPORT: Final = struct.Struct("ii")  # to the holder: one of the following, and a number
-STARTED, FAILED, CHANGED, LEFT = range(4)  # with the process id, the errno, the status of a wait, and 0
+FORKED, STARTED, FAILED, CHANGED, LEFT = range(5)  # with the process id twice, errno, a wait's status, and 0
 
 
 def run_guard(
@@ -70,20 +70,24 @@ def run_guard(
         tie = Tie()
         tie.take_own_group()
         try:
+            starting, until_exec = os.pipe()
             if not (child := os.fork()):
                 for each in defaults:
                     signal.signal(each, signal.SIG_DFL)
                 if is_detached:
                     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
                 # If the guard is killed, only this id leads to a command that has left the group.
-                _report(reports, STARTED, os.getpid())
+                _report(reports, FORKED, os.getpid())
                 _execute(command, environment)
         except OSError as error:
             _report(reports, FAILED, error.errno or 0)
         except ValueError:  # an empty name, or a zero byte
             _report(reports, FAILED, errno.EINVAL)
         else:
+            os.close(until_exec)
+            os.read(starting, 1)  # before the exec, a signal could be ignored
             _close_others(told, reports, *tie.descriptors)
+            _report(reports, STARTED, child)
             _stand_guard(told, reports, child, readable_signals(), tie)
     finally:
         os._exit(1)

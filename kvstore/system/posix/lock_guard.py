@@ -23,11 +23,11 @@ from kvstore.system.posix.descendants import collect_orphans, has_members, signa
 from kvstore.system.posix.guard_process import (
     CHANGED,
     FAILED,
+    FORKED,
     LEFT,
     OVER,
     PASSED_ON,
     REPORT,
-    STARTED,
     UNTIL,
     readable_signals,
     run_guard,
@@ -50,9 +50,9 @@ class Guard:
         self._is_command_only = is_command_only  # if so, only Ctrl-C and Ctrl-Z go to its children
         self._told, self._writer = os.pipe()
         self._reports = -1
-        self._program = ""
         self._group = 0  # the guard's process id
         self._child = 0  # the command's, while it runs. Until then the group's number is not free for others
+        self._forked = 0  # the same, known before it begins
         self._early: list[int] = []  # signals that came before the command began
         self._passed: set[int] = set()
 
@@ -103,7 +103,6 @@ class Guard:
     ) -> int | None:
         if not (seconds := remaining()):
             return None
-        self._program = command[0]
         self._tell(lease_now() + seconds)
         self._reports, reporter = os.pipe()
         # The guard takes no lock. As an error, the warning would come after the fork.
@@ -115,6 +114,14 @@ class Guard:
         told, self._told = self._told, -1
         os.close(told)
         try:
+            kind, number = self._next_report()
+            if kind == FORKED:
+                self._forked = number
+                kind, number = self._next_report()
+            if kind == FAILED:
+                raise CommandUnusable(command[0], os.strerror(number))
+            self._child = number
+            self._pass_early()
             code = self._wait(remaining, min(seconds / PARTS, LONGEST_PAUSE_SECONDS))
             if code is not None and signal.SIGTERM in self._passed and not self._is_command_only:
                 self._await_descendants(remaining)
@@ -130,27 +137,20 @@ class Guard:
             os.write(self._writer, UNTIL.pack(until))
 
     def _next_report(self) -> tuple[int | None, int]:
-        """The kind is None when the guard has ended. Raises CommandUnusable."""
+        """The kind is None when the guard has ended."""
         word = os.read(self._reports, REPORT.size)
-        kind, number = REPORT.unpack(word) if word else (None, 0)
-        if kind == FAILED:
-            raise CommandUnusable(self._program, os.strerror(number))
-        return kind, number
+        return REPORT.unpack(word) if word else (None, 0)
 
     def _wait(self, remaining: Remaining, pause_seconds: float) -> int | None:
         while True:
             if self._has_report(pause_seconds):
-                kind, number = self._next_report()
-                if kind == STARTED:  # not always the first: a signal may stop or end the command before
-                    self._child = number
-                    self._pass_early()
-                elif kind != CHANGED:
+                kind, status = self._next_report()
+                if kind != CHANGED:
                     return None
-                elif os.WIFSTOPPED(number):
-                    self._stopped(os.WSTOPSIG(number))
-                else:
-                    code = os.waitstatus_to_exitcode(number)
+                if not os.WIFSTOPPED(status):
+                    code = os.waitstatus_to_exitcode(status)
                     return code if code >= 0 else 128 - code
+                self._stopped(os.WSTOPSIG(status))
             signal_each([self._group], signal.SIGCONT)  # SIGSTOP for the command's group stops the guard, too
             seconds = remaining()
             self._tell(seconds and lease_now() + seconds)
@@ -172,7 +172,7 @@ class Guard:
     def _finish(self, code: int | None) -> int | None:
         if code is None:  # the guard may have been killed, and the command must not run without one
             # A stopped parent still leads the search to its children, and a killed one does not.
-            found = signal_all(self._group, signal.SIGSTOP, self._child)
+            found = signal_all(self._group, signal.SIGSTOP, self._forked)
             signal_each([-self._group, *found], signal.SIGKILL)
             return None
         if self._was_told_to_end(code):

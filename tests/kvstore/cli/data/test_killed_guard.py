@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 import signal
+import time
 
 import pytest
 
@@ -87,12 +88,12 @@ def test_the_command_is_looked_for_along_the_path(monkeypatch, tmp_path, path, n
             Guard().run(lambda: 600.0, (name,), os.environb)
 
 
-@pytest.mark.parametrize(("number", "code"), [("SIGKILL", 137), ("SIGTERM", 143), ("SIGSTOP", 7)])
+@pytest.mark.parametrize(("number", "code"), [("SIGKILL", 137), ("SIGTERM", 143)])
 def test_a_signal_comes_before_the_command_has_told_its_id(monkeypatch, number, code):
-    report, guard, looks = guard_process._report, Guard(), itertools.count()
+    report, looks = guard_process._report, itertools.count()
 
     def signal_first(reports, kind, value=0):
-        if kind == guard_process.STARTED:
+        if kind == guard_process.FORKED:
             os.kill(os.getpid(), getattr(signal, number))
         report(reports, kind, value)
 
@@ -105,5 +106,24 @@ def test_a_signal_comes_before_the_command_has_told_its_id(monkeypatch, number, 
 
     monkeypatch.setattr(guard_process, "_report", signal_first)
     monkeypatch.setattr(lock_guard, "signal_all", no_search)
-    monkeypatch.setattr(guard, "_stopped", lambda _: os.killpg(guard._group, signal.SIGCONT))
-    assert guard.run(remaining, ("sh", "-c", "exit 7"), os.environb) == code
+    assert Guard().run(remaining, ("sh", "-c", "exit 7"), os.environb) == code
+
+
+def test_a_command_counts_as_started_only_after_its_exec(monkeypatch, tmp_path):
+    """Until then it may ignore the SIGTERM of a lost claim."""
+    execute, report = guard_process._execute, guard_process._report
+
+    def execute_late(*arguments):
+        time.sleep(0.2)
+        (tmp_path / "exec").touch()
+        execute(*arguments)
+
+    def note(reports, kind, value=0):
+        if kind == guard_process.STARTED and (tmp_path / "exec").exists():
+            (tmp_path / "in order").touch()
+        report(reports, kind, value)
+
+    monkeypatch.setattr(guard_process, "_execute", execute_late)
+    monkeypatch.setattr(guard_process, "_report", note)
+    assert Guard().run(lambda: 600.0, ("true",), os.environb) == 0
+    assert (tmp_path / "in order").exists()
