@@ -24,10 +24,12 @@ from kvstore.system.posix.guard_process import (
     CHANGED,
     FAILED,
     FORKED,
+    GRACE_SECONDS,
     LEFT,
     OVER,
     PASSED_ON,
     REPORT,
+    SPARE_SECONDS,
     UNTIL,
     readable_signals,
     run_guard,
@@ -101,8 +103,8 @@ class Guard:
         *,
         is_detached: bool,
     ) -> int | None:
-        if not (seconds := remaining()):
-            return None
+        if (seconds := remaining()) <= GRACE_SECONDS + SPARE_SECONDS:
+            return None  # the guard would end it at once, and yet too late
         self._tell(lease_now() + seconds)
         self._reports, reporter = os.pipe()
         # The guard takes no lock. As an error, the warning would come after the fork.

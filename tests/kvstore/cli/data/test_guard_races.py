@@ -1,4 +1,4 @@
-"""A command in a session of its own ends with its guard, however the machine delays guard and holder."""
+"""How a guarded command begins and ends, however the machine delays it, its guard and its holder."""
 
 from __future__ import annotations
 
@@ -127,3 +127,8 @@ def test_a_command_counts_as_started_only_after_its_exec(monkeypatch, tmp_path):
     monkeypatch.setattr(guard_process, "_report", note)
     assert Guard().run(lambda: 600.0, ("true",), os.environb) == 0
     assert (tmp_path / "in order").exists()
+
+
+def test_no_command_begins_that_could_not_be_ended_within_its_claim(monkeypatch):
+    monkeypatch.setattr(os, "fork", lambda: pytest.fail("it would outlive the claim if it ignored SIGTERM"))
+    assert Guard().run(lambda: guard_process.GRACE_SECONDS, ("true",), os.environb) is None
