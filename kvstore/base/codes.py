@@ -107,9 +107,9 @@ FINISH: Final = 58
 RECIPES: Final = ADD, PUT_TTL, RATE, ENQUEUE, TAKE, FINISH
 PLACE: Final = 59  # a read
 REFUSED_RATE: Final = 60  # the gateway's own read, as REMEMBERED is
-# The cluster version says which rules hold. Release 0.N brought version N, and 2.0 version 6.
+# The cluster version says which rules hold. Release 0.N brought version N, 2.0 brought 6, and 3.0 brings 7.
 FIRST_CLUSTER_VERSION: Final = 2  # that of a log without a raise, as releases 0.1 and 0.2 wrote it
-CLUSTER_VERSION: Final = 6  # the newest that this program knows
+CLUSTER_VERSION: Final = 7  # the newest that this program knows
 # Begins a body that is subject to a user's rights. Then come 8 bytes, the number of the user or of one of
 # its keys, and then the body itself. A body without this tag may do everything.
 USER_TAG: Final = INTERNAL_BYTE + INTERNAL_BYTE
