@@ -110,6 +110,7 @@ class _GrowingStore:
     def begin(self, header: StateHeader) -> None:
         self._users.revision, self._users.must_log_in = header.users_revision, bool(header.must_log_in)
         self._leases.time_ms = header.time_ms
+        self._leases.follow(header.revision)
         self.builder = StoreBuilder(header.revision, header.compact_revision)
         self.loader = HistoryLoader(self._history, header.began_revision, header.revision)
 

@@ -421,7 +421,7 @@ class StoreModel:
         return [protocol.OK, self.revision]
 
     def _change(self, key: bytes, record: Record | None) -> None:
-        if (before := self.records.pop(key, None)) and owns_lease(before) and self.version >= 6:
+        if (before := self.records.pop(key, None)) and owns_lease(before, self.version):
             self._outlived.append(before[5])
         if record is not None:
             self.records[key] = record

@@ -15,6 +15,7 @@ from tests.kvstore.state_machine.recipes.plain_rates import PlainRate
 
 OWN_LEASES = 0x10A55E47C39D1B
 IDLE_LEASES = range(OWN_LEASES - 2**20, OWN_LEASES)
+SPARE_LEASES = range(IDLE_LEASES.start - 2**40, IDLE_LEASES.start)
 NO_JOB, TAKEN, AGAIN, HAD = range(4)
 DONE, BACK, UNSEEN, LATER, DEAD = range(5)
 SMALL_JOB_BYTES = 256
@@ -24,8 +25,12 @@ class Refusal(Exception):
     """Its argument is the code."""
 
 
-def owns_lease(record):
-    return record[2] <= record[5] - OWN_LEASES <= record[3]
+def owns_lease(record, version):
+    _, _, created, changed, _, lease = record
+    if version >= 7 and lease in SPARE_LEASES:
+        revisions = range(SPARE_LEASES.index(lease) // 256, changed + 1, 2**32)
+        return bool(revisions) and revisions[-1] >= created
+    return version >= 6 and created <= lease - OWN_LEASES <= changed
 
 
 class PlainRecipes:
@@ -74,9 +79,15 @@ class PlainRecipes:
         before = self._records.get(key)
         if flags & codes.IGNORE_VALUE and before is None:
             raise Refusal(codes.KEY_NOT_FOUND)
-        lease = self._store.grant_from(OWN_LEASES + self._store.revision + 1, ttl)
+        lease = self._own_lease(ttl)
         self._store.commit({key: (before[1] if flags & codes.IGNORE_VALUE else value, lease)})
         return True, [[codes.OK, self._store.revision, before if flags & codes.PREV_KV else None]]
+
+    def _own_lease(self, ttl):
+        lease = OWN_LEASES + self._store.revision + 1
+        if self._store.version >= 7 and (lease in self._store.leases or lease >= 2**53):
+            lease = SPARE_LEASES[(self._store.revision + 1) % 2**32 * 256]
+        return self._store.grant_from(lease, ttl)
 
     def kept_lease(self, lease):
         return 0 if lease in IDLE_LEASES else lease

@@ -93,7 +93,7 @@ def test_a_put_counts_against_the_leases_of_its_user_and_idle_keys_do_not():
     for command in put_ttl(), put_ttl(), rate(), enqueue(b"job", once=b"m", once_ms=1):
         log.do(command, user=user)
     assert log.refused(put_ttl(b"/second"), user)[0] == codes.TOO_LARGE
-    assert log.machine.leases.held_by(user) == 1
+    assert log.machine.leases.all.held_by(user) == 1
 
 
 @pytest.mark.parametrize(("period_ms", "ttl_seconds"), [(1, 2), (2000, 2), (2001, 4), (3_600_000, 4096)])
