@@ -5,4 +5,4 @@ from __future__ import annotations
 from typing import Final
 
 # Asking the package's metadata instead would load 1.4 MiB of modules into every node.
-VERSION: Final = "2.0.0"
+VERSION: Final = "3.0.0.dev0"

@@ -1,4 +1,4 @@
-"""A node of a release before 1.2 is refused by clients, commands and other nodes."""
+"""A node of a release before 2.0 is refused by clients, commands and other nodes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ from tests.harness.process_cluster import ROOT, ProcessCluster
 
 @pytest.fixture(scope="module")
 def too_old(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The last release with the status of 1.1. Their messages between nodes are the same."""
+    """The last release with the status and the labels of 1.2. Their messages between nodes are the same."""
     program = unpack_program(tmp_path_factory.mktemp("old"))
     for file, own, older in (
-        ("kvstore/version.py", '"1.2.0"', '"1.1.0"'),
-        ("kvstore/gateway/gateway_actor.py", '"waits_for_turns": True,', ""),
+        ("kvstore/version.py", '"2.0.0"', '"1.2.0"'),
+        ("kvstore/base/codes.py", "\nCLUSTER_VERSION: Final = 6", "\nCLUSTER_VERSION: Final = 5"),
+        ("raft/replication/meetings.py", "is_recent=True", "is_recent=False"),
     ):
         text = (program / file).read_text()
         assert own in text
@@ -31,7 +32,7 @@ def too_old(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_only_the_status_of_a_node_that_is_too_old_can_be_read(tmp_path: Path, too_old: Path) -> None:
     cluster = ProcessCluster(tmp_path, 1)
     cluster.program_of = lambda name: too_old
-    said = "n1 runs release 1.1.0, and this client needs 1.2"
+    said = "n1 runs release 1.2.0, and this client needs 2.0"
     with cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
         [endpoint] = cluster.endpoints
         assert client.status().node == "n1"
@@ -58,8 +59,8 @@ def test_a_node_ends_among_old_ones_and_ignores_a_single_one(tmp_path: Path, too
         cluster.programs["n1"] = ROOT
         cluster.restart("n1")
         assert cluster._processes.pop("n1").wait(WAIT_SECONDS) == 11
-        assert "n3 runs release 1.1.0" in (said := cluster.log_tail("n1", 1))
-        assert "upgrade all nodes to 1.2 first" in said
+        assert "n3 runs a release before 2.0" in (said := cluster.log_tail("n1", 1))
+        assert "upgrade all nodes to 2.0 first" in said
 
         cluster.stop()
         cluster.log("n1").unlink()
@@ -67,7 +68,7 @@ def test_a_node_ends_among_old_ones_and_ignores_a_single_one(tmp_path: Path, too
         for name in cluster.names:
             cluster.start(name)
         for name in ("n1", "n2"):
-            cluster.wait_for("the refusal", lambda n=name: "n3 runs release" in cluster.log(n).read_text())
+            cluster.wait_for("the refusal", lambda n=name: "n3 runs a release" in cluster.log(n).read_text())
         with Client(
             cluster.endpoints[:2], keys=cluster.client_keys(), timeout_seconds=WAIT_SECONDS
         ) as client:

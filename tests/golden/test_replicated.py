@@ -46,7 +46,7 @@ def test_a_key_file_keeps_its_meaning():
     assert SharedKey(HERE / "replica-1.key").pair.public.hex().startswith("8520f0098930a754")
 
 
-@pytest.mark.parametrize("version", sorted({"0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0", "1.1.0", "1.2.0"}))
+@pytest.mark.parametrize("version", ["0.6.0", "0.7.0", "0.8.0", "0.9.0", "1.0.0", "1.1.0", "1.2.0", "2.0.0"])
 def test_replicas_go_on_with_the_directories_of_each_release(version, tmp_path):
     """The network is in memory, because the ports that the log names may be taken."""
     unpack_archive(HERE / f"library-{version}.zip", tmp_path)

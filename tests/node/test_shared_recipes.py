@@ -15,7 +15,7 @@ from kvstore.client import Client
 from kvstore.recipes import Queue, Semaphore
 from tests.docs.tour import environment
 from tests.golden.releases import unpack_program
-from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.harness.process_cluster import ProcessCluster
 from tests.node import package
 
 pytestmark = [
@@ -61,18 +61,6 @@ await client.lock("/s", work, { size: 2, ttlSeconds: 90 });
 await client.close();
 """,
 }
-ALL_RECIPES = """
-const when = Array(20).fill({ key: "/k", version: 0 });
-for (const call of [
-  () => client.add("/n"),
-  () => client.rateLimit("/r", 1, 1000),
-  () => client.enqueue("/q", ""),
-  () => client.take("/q", () => {}),
-  () => client.lock("/s", () => {}, { size: 2 }),
-  () => client.put("/k", "", { ttlSeconds: 60, when }),
-]) console.log(await call().then(() => "ok", ({ code, mayHaveApplied }) => `${code},${mayHaveApplied}`));
-await client.close();
-"""
 
 
 @pytest.fixture(scope="module")
@@ -159,12 +147,3 @@ def test_three_kinds_of_clients_share_one_semaphore(folder, tmp_path, first, las
         assert not waiter()
         client.put(f"/{first}", "")
         cluster.wait_for("the hand-over", lambda: waiter() and versions() == [2, 2], WAIT_SECONDS)
-
-
-@pytest.mark.parametrize("upgraded", [(), ("n1", "n2")], ids=["no node", "all nodes but one"])
-def test_each_recipe_of_node_js_needs_the_upgrade_of_all_nodes(folder, tmp_path, upgraded):
-    cluster = ProcessCluster(tmp_path)
-    cluster.program_of = lambda name: ROOT if name in upgraded else folder / "released"
-    with cluster, running("node", ALL_RECIPES, folder, cluster) as lines:
-        cluster.wait_for("all answers", lambda: len(lines()) == 6, WAIT_SECONDS)
-        assert lines() == ["upgrade_needed,false"] * 6

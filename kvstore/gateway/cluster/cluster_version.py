@@ -30,7 +30,16 @@ class VersionApplied:
     """applier to gateway, at the start and after each change."""
 
     version: int
-    index: int  # of the entry that has raised it; 0: it came by a snapshot
+    raises: tuple[tuple[int, int, int], ...]  # since the start: (log index, former version, new version)
+
+    @property
+    def is_from_log(self) -> bool:
+        """False if the version came by a snapshot."""
+        return any(new == self.version for _, _, new in self.raises)
+
+    def before(self, index: int) -> int:
+        """Returns the version that held before an entry of this node's log."""
+        return next((former for at, former, _ in self.raises if index <= at), self.version)
 
 
 class ClusterVersion:

@@ -16,7 +16,7 @@ from kvstore.recipes import Barrier, DoubleBarrier, RoundNotBegun
 from kvstore.recipes.double_barrier import _Member
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.lock_contenders import Stepper, Store
-from tests.kvstore.recipes.either_client import WAIT_SECONDS, NoClient
+from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
 SIZE = 3
 ROUNDS = 4
@@ -154,7 +154,7 @@ def test_an_exception_ends_the_part_of_one_member(either):
 
 
 def member_of(store, size, wait_seconds=60.0):
-    return Stepper(store, wait_seconds, b"/step", partial(_Member, size=size, client=NoClient()))
+    return Stepper(store, wait_seconds, b"/step", partial(_Member, size=size))
 
 
 def take_steps(member, count=100):

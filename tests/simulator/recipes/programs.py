@@ -214,7 +214,7 @@ class Contender(Holder):
     line = SEMAPHORE, SLOTS
 
     def _hold(self, attempt: Attempt, lease: Lease, seconds_left: Callable[[], float]) -> Steps[str]:
-        slot = Slot(SEMAPHORE, b"", lease, TIMEOUT_SECONDS, size=SLOTS, client=self._process)
+        slot = Slot(SEMAPHORE, b"", lease, TIMEOUT_SECONDS, size=SLOTS)
         yield from slot.wait_for_turn(seconds_left)
         attempt.token = slot.token
         self._judge.check_slot(attempt, slot.revision)

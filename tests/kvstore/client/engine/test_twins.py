@@ -14,7 +14,7 @@ class Dated(Desk):
 
     def __init__(self, **told):
         super().__init__("a")
-        self.told = {"cluster_version": 5, "newest_cluster_version": 5, **told}
+        self.told = {"cluster_version": 5, "newest_cluster_version": 6, **told}
 
     def status(self, name):
         return super().status(name) | self.told
