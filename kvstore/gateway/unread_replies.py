@@ -20,9 +20,9 @@ from typing import Final
 
 from actors.envelopes import split_envelope
 from actors.reserve import has_room
+from kvstore.base.codes import LARGE_REPLY_BYTES as LARGE_REPLY_BYTES
 from kvstore.gateway.callers import Caller
 
-LARGE_REPLY_BYTES: Final = 64 << 10
 MAX_UNCONFIRMED_BYTES: Final = 32 << 20  # of one connection
 MAX_TOTAL_BYTES: Final = 512 << 20  # of all connections, with a reserve beyond it
 SILENT_SECONDS: Final = 10.0

@@ -6,6 +6,7 @@ be the same on all nodes.
 A worker has to claim a job before it can delete it, and to move a job that fails. So from cluster version 4
 on, two kinds of writes need no room. An *exempt key* is the only key of its lease, and is empty or has a
 small value under a lock's name; the bounds on leases bound such keys. A *move* makes only names longer.
+From version 7 on, a put with a TTL is never exempt, and the commands of workers ask no quota.
 """
 
 from __future__ import annotations
@@ -32,6 +33,9 @@ COUNTED_KEYS: Final = 8192  # by one command: some milliseconds. The result of a
 TOO_MANY: Final = error_result(TOO_LARGE, f"there are {MAX_QUOTAS} quotas, and cannot be more")
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
+
+type Puts = Collection[tuple[KeyValue | None, KeyValue]]  # the record before and after each
+type WhyNoRoom = Callable[[Store, Puts, Collection[KeyValue]], bytes | None]
 
 
 def set_quota(store: Store, path: bytes, max_bytes: int, max_keys: int) -> bytes:
@@ -100,15 +104,15 @@ def _is_exempt(store: Store, key: bytes, value: bytes, lease: int, removed: Coll
 
 
 def why_no_room_for_all(
-    store: Store, puts: Collection[tuple[KeyValue | None, KeyValue]], removed: Collection[KeyValue]
+    store: Store, puts: Puts, removed: Collection[KeyValue], *, may_exempt: bool = True
 ) -> bytes | None:
-    """Does the same for a transaction, of which only the net effect counts. A put is (before, after)."""
+    """Does the same for a transaction, of which only the net effect counts."""
     changes = [(record, -1) for record in removed]
-    gone, has_exempt = {record[KEY] for record in removed}, False
+    gone = {record[KEY] for record in removed}
     for before, after in puts:
         key, value, *_, lease = after
-        if before is None and not has_exempt and _is_exempt(store, key, value, lease, gone):
-            has_exempt = True
+        if before is None and may_exempt and _is_exempt(store, key, value, lease, gone):
+            may_exempt = False
         else:
             changes += [(after, 1)] if before is None else [(before, -1), (after, 1)]
     growth: dict[Quota, tuple[int, int, int]] = {}
@@ -121,6 +125,15 @@ def why_no_room_for_all(
         if not is_move and (refusal := _refusal(quota, names + values, keys)):
             return refusal
     return None
+
+
+def why_no_room_for_expiring(store: Store, puts: Puts, removed: Collection[KeyValue]) -> bytes | None:
+    """An empty key with a TTL has the shape of an exempt key, but is data."""
+    return why_no_room_for_all(store, puts, removed, may_exempt=False)
+
+
+def always_room(*_: object) -> None:
+    """Judges a transaction that no quota refuses."""
 
 
 def _refusal(quota: Quota, more_bytes: int, more_keys: int) -> bytes | None:

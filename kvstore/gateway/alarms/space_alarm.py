@@ -22,7 +22,7 @@ from itertools import groupby
 from typing import Final
 
 from kvstore import protocol
-from kvstore.gateway.alarms.claims import Allowance
+from kvstore.gateway.alarms.claims import Allowance, adds_nothing
 from kvstore.gateway.alarms.memory_alarm import MemoryNotice
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.protocol.command_checksum import command_checksum
@@ -237,6 +237,6 @@ def _is_allowed(body: bytes, allowance: Allowance | None) -> bool:
     if not isinstance(command, list):
         return False
     command = unwrapped(command)
-    if WRITES[command[3]].allowed_when_full or (command[3] == protocol.TXN and not command[4].has_put):
+    if WRITES[command[3]].allowed_when_full or adds_nothing(command):
         return True
     return allowance is not None and allowance.admits(command, len(body))

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 _LATEST_MS: Final = 10**14  # with any span, a time keeps the 15 digits that keys and values have for it
 
+type Operations = list[list[Any]]
+
 
 def put(key: bytes, value: bytes, lease: int = 0, flags: int = 0) -> list[Any]:
     """Raises Refused."""

@@ -280,6 +280,14 @@ TABLE: dict[str, Row] = {
         lambda asker: write(codes.FINISH, b"/app", asker.lease, 0, 0, 0, "", 0)(asker),
         BOTH,
     ),
+    "work": Row(
+        codes.WORK, lambda asker: write(codes.WORK, b"/app", asker.lease, 1, 1, b"\x90")(asker), BOTH
+    ),
+    "end a job with writes": Row(
+        codes.DONE_WITH,
+        lambda asker: write(codes.DONE_WITH, b"/app", asker.lease, b"", 1, 0, b"")(asker),
+        BOTH,
+    ),
     "wait for a slot": Row(codes.PLACE, lambda _: place_body(b"/app", 2, 1, 1, 0), READERS),
     "wait for a job elsewhere": Row(codes.PLACE, lambda _: place_body(b"/b", 0, 1, 1, 0), {"admin"}),
 }

@@ -1,4 +1,4 @@
-"""A log of cluster version 6, and the bodies of the recipes' commands."""
+"""A log of the newest cluster version, and the bodies of the recipes' commands."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from kvstore import protocol
 from kvstore.base import codes
 from kvstore.protocol.history import time_body, version_body
 from kvstore.protocol.locks import place_body
+from kvstore.protocol.recipes import encode_ends
 from kvstore.protocol.transaction_encoding import encode_list
 from kvstore.protocol.users import user_tag_of
 from tests.kvstore.state_machine.lease_log import LeaseLog
@@ -45,6 +46,14 @@ def finish(lease, token=0, how=DONE, amount=0, error="", ends_lease=0, name=QUEU
     return codes.FINISH, name, lease, token, how, amount, error, ends_lease
 
 
+def work(lease, count, *ends, joins=0, name=QUEUE) -> Command:
+    return codes.WORK, name, lease, count, joins, encode_ends(ends)
+
+
+def done_with(lease, job_id, token, *writes, ends_lease=0, name=QUEUE) -> Command:
+    return codes.DONE_WITH, name, lease, job_id, token, ends_lease, encode_list(writes)
+
+
 def body_of(command: Command, header=(0, 0, 0)) -> bytes:
     return msgpack.packb((*header, *command))
 
@@ -52,7 +61,7 @@ def body_of(command: Command, header=(0, 0, 0)) -> bytes:
 class RecipeLog(LeaseLog, UserLog):
     """Its reads have the time that was told last."""
 
-    def __init__(self, version: int = 6) -> None:
+    def __init__(self, version: int = codes.CLUSTER_VERSION) -> None:
         super().__init__(now_ms=lambda: self.now_ms)
         self.now_ms = START_MS
         self.apply(version_body(version, START_MS))

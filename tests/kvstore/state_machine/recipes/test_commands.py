@@ -10,6 +10,7 @@ from kvstore.base import codes
 from kvstore.base.codes import KEY_RANGE, OK, PERMISSION_DENIED, READS, TREE, WRITES
 from kvstore.protocol.history import change_body, version_body, with_message
 from kvstore.protocol.locks import place_body
+from kvstore.protocol.operations import OPERATIONS
 from kvstore.protocol.recipes import FOREIGN_TEXT, refused_rate_body
 from kvstore.protocol.users import user_tag_of
 from tests.harness.bodies import set_quota_body
@@ -19,15 +20,18 @@ from tests.kvstore.state_machine.recipes.recipe_log import (
     RecipeLog,
     add,
     body_of,
+    done_with,
     enqueue,
     finish,
     put_ttl,
     rate,
     take,
+    work,
 )
 from tests.kvstore.state_machine.transaction_log import compare
 
 BUSY, IDLE = 7, 8  # leases with a claim, and without
+CLAIMED = b"100-1-", 5  # the id and token of the job of BUSY
 BOTH = READS | WRITES
 COMMANDS = {
     "add": add(),
@@ -36,6 +40,8 @@ COMMANDS = {
     "enqueue": enqueue(b"a", b"b", once=b"m", once_ms=1),
     "take": take(IDLE),
     "finish": finish(BUSY, how=LATER, amount=5),
+    "work": work(BUSY, 2, (*CLAIMED, LATER, 5, "")),
+    "done_with": done_with(BUSY, *CLAIMED, (codes.PUT_TTL, b"/t", b"v", 10, 0)),
 }
 each_command = pytest.mark.parametrize("command", COMMANDS.values(), ids=COMMANDS)
 
@@ -86,8 +92,9 @@ def test_a_message_is_stamped_and_changes_no_result(command):
 
 @each_command
 @pytest.mark.parametrize("message", ["", "why"])
-def test_below_version_6_a_command_changes_as_little_as_on_a_node_that_does_not_know_it(command, message):
-    new, old = prepare(RecipeLog(5)), prepare(RecipeLog(5))
+def test_below_its_version_a_command_changes_as_little_as_on_a_node_that_does_not_know_it(command, message):
+    version = OPERATIONS[command[0]].since
+    new, old = prepare(RecipeLog(version - 1)), prepare(RecipeLog(version - 1))
     header = new.open_session(), 1, 1
     old.open_session()
     body = with_message(body_of(command, header), message) if message else body_of(command, header)
@@ -97,7 +104,7 @@ def test_below_version_6_a_command_changes_as_little_as_on_a_node_that_does_not_
         old.machine.fingerprint(),
         old.machine.digest(),
     )
-    assert new.apply(version_body(6, START_MS), body)[1][0] == OK
+    assert new.apply(version_body(version, START_MS), body)[1][0] == OK
 
 
 # ---------------------------------------------------------------- rights
@@ -122,6 +129,15 @@ NEEDS = {
     "enqueue once": (COMMANDS["enqueue"], [folder(WRITES, b"jobs"), (BOTH, TREE, b"/q/once/m", b"")]),
     "take": (take(IDLE), WORKER),
     "finish": (finish(BUSY), WORKER),
+    "work": (COMMANDS["work"], WORKER),
+    "bury in a batch": (
+        work(BUSY, 0, (*CLAIMED, DEAD, 1, "")),
+        [*WORKER, folder(WRITES, b"dead/jobs"), folder(WRITES, b"dead/jobs-why")],
+    ),
+    "done with writes": (
+        done_with(BUSY, *CLAIMED, (codes.PUT_TTL, b"/t", b"", 9, 0), (codes.DELETE, b"/d", b"", 0)),
+        [*WORKER, (WRITES, TREE, b"/t", b""), (WRITES, TREE, b"/d", b"")],
+    ),
     "bury": (
         finish(BUSY, how=DEAD),
         [*WORKER, folder(WRITES, b"dead/jobs"), folder(WRITES, b"dead/jobs-why")],
@@ -149,7 +165,10 @@ def test_a_command_needs_each_right_of_its_transaction_and_no_other(command, rig
             assert log.one(user_tag_of(user) + with_message(body_of(command), "why"))[0] == PERMISSION_DENIED
 
 
-@pytest.mark.parametrize("command", [take(IDLE), finish(BUSY), finish(BUSY, ends_lease=1)])
+@pytest.mark.parametrize(
+    "command",
+    [take(IDLE), finish(BUSY), finish(BUSY, ends_lease=1), COMMANDS["work"], done_with(BUSY, *CLAIMED)],
+)
 def test_a_worker_cannot_use_the_lease_of_another(command):
     log = RecipeLog()
     owner, other = log.add("owner", *WORKER), log.add("other", *WORKER)
