@@ -67,6 +67,7 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         **dict.fromkeys(("period_ms", "once_ms"), 777_777_777),
         "ttl": 777_777 if op == "put" else "7",
         "is_attempt": "token" in names and rng.random() < 0.5,
+        "takes": rng.random() < 0.5,
         "by": rng.choice([7, -7, "-7"]),
         "token": rng.randrange(1, 30),
         "when": rng.sample([{"key": "7", "value": "7"}, {"key": "7", **number}], rng.randrange(3)),

@@ -7,10 +7,13 @@ import { changesAfter, type Position, pages } from "./pages.js";
 import { ignore, onAbort, sharedDeadline, stopwatch } from "./signals.js";
 import type { Transport } from "./transport/transport.js";
 import type { Cache, CacheOptions, CallOptions, KeyRecord, Value } from "./types.js";
+import { warn } from "./warnings.js";
 import { type Answer, decodeKey, decodeRecord, encodePrefix, type Text, type WireRecord } from "./wire.js";
 
 const WAIT_SECONDS = 4; // an answer vouches for the time of its request, so the age stays below 10 s
 const AGAIN_MS = 500;
+const MAX_UNTOLD_BYTES = 64 << 20;
+const CHANGE_BYTES = 500; // of memory, beside the value
 
 type Change = [name: string, record: WireRecord | undefined, former: WireRecord | undefined];
 
@@ -28,6 +31,12 @@ export class LiveCache<Bytes extends boolean> implements Cache<Value<Bytes>> {
   #fresh = 0;
   #sinceFresh = stopwatch();
   #changed = new AbortController();
+  /** The changes that `onChange` has yet to get, and the bytes that have joined others since the last merge. */
+  #untold: Change[] = [];
+  #untoldBytes = 0;
+  #isTelling = false;
+  #waiters = 0;
+  #resume = ignore;
 
   /** `path` ends with a slash. */
   constructor(
@@ -201,35 +210,57 @@ export class LiveCache<Bytes extends boolean> implements Cache<Value<Bytes>> {
 
   async #until(holds: () => boolean, { timeoutMs = Infinity, signal }: CallOptions): Promise<void> {
     const deadline = sharedDeadline(timeoutMs, signal);
+    this.#waiters++;
     try {
       while (this.#valid && !holds()) {
         this.signal.throwIfAborted();
         const leftMs = deadline.timeoutMs ?? Infinity;
         if (leftMs <= 0) throw new AssentError("timeout", "the time is up");
+        this.#resume();
         await this.transport.next(this.#changed.signal, signal, leftMs);
       }
     } catch (error) {
       throw naming(error, "cache", this.path);
+    } finally {
+      this.#waiters--;
     }
   }
 
+  /** Waits until `onChange` has had all changes, unless somebody waits for the cache: that may be `onChange`. */
   async #report(changes: Change[]): Promise<void> {
+    if (!this.options.onChange) return;
+    for (const change of changes) {
+      this.#untold.push(change);
+      if (this.#isTelling) this.#untoldBytes += CHANGE_BYTES + lengthOf(change[1]?.value);
+    }
+    if (this.#untoldBytes > MAX_UNTOLD_BYTES) [this.#untold, this.#untoldBytes] = [merged(this.#untold), 0];
+    if (!this.#isTelling) void this.#tell();
+    if (!this.#isTelling || this.#waiters) return;
+    await new Promise<void>((resolve) => {
+      this.#resume = resolve;
+    });
+  }
+
+  async #tell(): Promise<void> {
     const { onChange } = this.options;
-    for (const [name, record, former] of onChange ? changes : []) {
-      if (this.signal.aborted) return;
-      try {
-        await onChange?.({ name, value: this.#decode(record)?.value, previous: this.#decode(former)?.value });
-      } catch (error) {
-        this.#warn("goes on after an error of onChange", error);
+    this.#isTelling = true;
+    while (this.#untold.length) {
+      this.#untoldBytes = 0;
+      for (const [name, record, former] of this.#untold.splice(0)) {
+        if (this.signal.aborted) break;
+        try {
+          await onChange?.({ name, value: this.#decode(record)?.value, previous: this.#decode(former)?.value });
+        } catch (error) {
+          this.#warn("goes on after an error of onChange", error);
+        }
       }
     }
+    this.#isTelling = false;
+    this.#resume();
   }
 
   #warn(what: string, error: unknown): void {
-    process.emitWarning(`the cache of ${inspect(this.path)} ${what}`, {
-      type: "AssentWarning",
-      detail: inspect(error),
-    });
+    warn(`the cache of ${inspect(this.path)} ${what}`, error);
   }
 
   #nameOf({ key }: WireRecord): string {
@@ -239,6 +270,17 @@ export class LiveCache<Bytes extends boolean> implements Cache<Value<Bytes>> {
   #decode(record: WireRecord | undefined): KeyRecord<Value<Bytes>> | undefined {
     return record && decodeRecord(record, this.options.bytes);
   }
+}
+
+function lengthOf(value: Text | null | undefined): number {
+  return (typeof value === "string" ? value : value?.base64)?.length ?? 0;
+}
+
+/** Returns only the differences, as after a compaction. */
+function merged(changes: Change[]): Change[] {
+  const byName = new Map<string, Change>();
+  for (const change of changes) byName.getOrInsert(change[0], change)[1] = change[1];
+  return [...byName.values()].filter(([, record, former]) => !isSame(record, former));
 }
 
 function isSame(one: WireRecord | undefined, other: WireRecord | undefined): boolean {

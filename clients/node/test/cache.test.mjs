@@ -45,6 +45,40 @@ test("no reader sees half a transaction, or misses a write after catchUp", async
   assert.equal(halves, 0);
 });
 
+test("an onChange may wait for its cache, and still gets each change in order", async (t) => {
+  const client = await clientOf(t, cluster);
+  const told = [];
+  const onChange = async ({ name }) => {
+    told.push(name);
+    if (name === "host") told.push(await cache.waitFor("port"), await cache.catchUp());
+  };
+  const cache = await client.cache("/db", { onChange });
+  await client.put("/db/host", "db1");
+  await until(() => told.length);
+  for (const name of ["user", "port"]) await client.put(`/db/${name}`, "5432");
+  await until(() => told.length === 5);
+  assert.deepEqual(told, ["host", "5432", undefined, "user", "port"]);
+});
+
+test("the changes behind an onChange that waits for long are merged", async (t) => {
+  const events = (name, value, revision) => [{ type: "put", key: `/m/${name}`, value, mod_revision: revision }];
+  const changes = ({ after_revision: after }) => {
+    const [name, value] = { 1: ["first", ""], 101: ["last", ""] }[after] ?? ["large", `${after}`.padEnd(1 << 20)];
+    return after > 101 ? null : { events: events(name, value, after + 1), revision: after + 1 };
+  };
+  const client = await clientOf(t, await scriptedNode(t, { list: () => ({ items: [] }), changes }));
+  const told = [];
+  const onChange = async ({ name, value, previous }) => {
+    if (name === "first") await cache.waitFor("last");
+    told.push([previous?.trim(), value.trim()]);
+  };
+  const cache = await client.cache("/m", { onChange });
+  await until(() => told.length > 1 && !told.at(-1)[1]);
+  const large = told.slice(1, -1);
+  assert(large.length < 64 && large.at(-1)[1] === "100");
+  assert(large.every(([previous], n) => previous === large[n - 1]?.[1]));
+});
+
 test("neither a binary value nor an error of onChange ends a cache", async (t) => {
   const client = await clientOf(t, cluster);
   const { cache } = await listened(client, "/odd");

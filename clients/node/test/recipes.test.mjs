@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { all, block, clientOf, range, refusal, scriptedNode, startCluster, startProxy, until } from "./helpers.mjs";
 
 const cluster = await startCluster(after);
@@ -27,6 +28,39 @@ test("a refused turn says when to try again", async (t) => {
   assert.equal(turns.filter(({ isAllowed }) => isAllowed).length, 3);
   const { isAllowed, retryAfterMs } = await client.rateLimit("/limit", 3, 600_000);
   assert(!isAllowed && retryAfterMs > 0 && retryAfterMs <= 600_000);
+});
+
+test("callers wait in line for their turns, and only the first has one booked", async (t) => {
+  const client = await clientOf(t, cluster);
+  const turns = await Promise.all(range(6).map(() => client.rateLimit("/line", 2, 300, { waitMs: Infinity })));
+  assert(turns.every(({ isAllowed }) => isAllowed));
+  const stop = new AbortController();
+  const ask = (waitMs) => client.rateLimit("/hour", 1, 3_600_000, { waitMs, signal: stop.signal });
+  await ask(0);
+  const waiting = range(3).map(() => assert.rejects(ask(Infinity), { code: "aborted" }));
+  assert.equal((await ask(3 * 3_600_000)).isAllowed, false, "those in line want all turns until then");
+  assert((await client.rateLimit("/hour", 1, 3_600_000)).retryAfterMs <= 2 * 3_600_000);
+  stop.abort();
+  await Promise.all(waiting);
+  await until(async () => (await client.rateLimit("/hour", 1, 3_600_000)).retryAfterMs <= 3_600_000);
+});
+
+test("a caller that has slept through its turn gives that back, and waits for another", async (t) => {
+  const rate = ({ unused_turn: unused }) => {
+    if (!unused) setTimeout(block, 20, 500);
+    return unused ? { turn: 8, after_ms: 0 } : { turn: 7, after_ms: 100 };
+  };
+  const node = await scriptedNode(t, { rate });
+  assert((await (await clientOf(t, node)).rateLimit("/r", 1, 1000, { waitMs: 60_000 })).isAllowed);
+  assert.equal(node.got("rate")[1].unused_turn, 7);
+});
+
+test("a listing ends at its limit, and asks for no further page", async (t) => {
+  const list = ({ limit }) => ({ items: range(Math.min(limit, 3)).map((n) => ({ key: `/${n}` })), more: true });
+  const node = await scriptedNode(t, { list });
+  const client = await clientOf(t, node);
+  for (const limit of [1, 3, 4]) assert.equal((await all(client.list("/", { limit }))).length, limit);
+  assert.equal(node.got("list").length, 4);
 });
 
 test("a put with a TTL takes many conditions", async (t) => {
@@ -104,6 +138,65 @@ test("a job that is given back keeps its attempts, and is not done", async (t) =
   await client.enqueue("/back", "");
   for (const _ of range(3)) await client.take("/back", (job) => job.giveBack(), { maxAttempts: 1 });
   assert.equal(await attemptOf(client, "/back"), 1);
+});
+
+test("a job can say later or never, and only its first outcome counts", async (t) => {
+  const client = await clientOf(t, cluster);
+  for (const value of ["later", "never"]) await client.enqueue("/says", value);
+  await client.take("/says", async (job) => {
+    await job.giveBack({ delayMs: 600_000 });
+    await assert.rejects(job.done(), { code: "job_lost" });
+  });
+  await client.take("/says", (job) => job.fail(new RangeError("corrupt"), { isFinal: true }));
+  assert.equal((await keysOf(client, "/says/jobs-later/")).length, 1);
+  const dead = await client.take("/says/dead", (job) => job);
+  assert.deepEqual([dead.value, dead.failedAttempts, dead.lastError], ["never", 1, "RangeError: corrupt"]);
+});
+
+test("an error without a text is an ordinary failure", async (t) => {
+  const client = await clientOf(t, cluster);
+  const mute = Object.defineProperty(new Error(), "message", { get: assert.fail });
+  await client.enqueue("/mute", "");
+  const thrown = await client.take("/mute", () => Promise.reject(mute), { maxAttempts: 1 }).catch((error) => error);
+  assert(thrown === mute);
+  assert.equal(await client.take("/mute/dead", ({ lastError }) => lastError), "an error without a text");
+});
+
+test("close begins no job, and lets a running one finish with its calls", async (t) => {
+  const [client, observer] = [await clientOf(t, cluster), await clientOf(t, cluster)];
+  await client.enqueue("/closing", "");
+  const result = await client.take("/closing", async () => {
+    const waiting = client.take("/closing", assert.fail);
+    client.close();
+    await assert.rejects(waiting, { code: "closed" });
+    await sleep(50);
+    return client.put("/closed", "").then(() => "sent");
+  });
+  await client.close();
+  assert.deepEqual([result, await keysOf(observer, "/closing/jobs")], ["sent", []]);
+});
+
+test("a job that returns because close has aborted it stays, and waits after a second attempt", async (t) => {
+  const [client, observer] = [await clientOf(t, cluster), await clientOf(t, cluster)];
+  await client.enqueue("/cut", "");
+  await client.take("/cut", (job) => job.fail(), { retryMs: 0 });
+  const work = ({ signal }) => client.close() && until(() => signal.aborted);
+  await assert.rejects(client.take("/cut", work, { retryMs: 600_000 }), { code: "closed", mayHaveApplied: true });
+  await client.close();
+  assert.equal((await keysOf(observer, "/cut/jobs-later/")).length, 1);
+});
+
+test("a worker at a follower passes more large jobs than a client may leave unread", async (t) => {
+  const three = await startCluster((end) => t.after(end), { size: 3 });
+  const producer = await clientOf(t, three);
+  const { leader, members } = await producer.status();
+  const { endpoint } = members.find(({ name }) => name !== leader);
+  const client = await clientOf(t, await startProxy(t, { endpoints: [endpoint] }, () => true));
+  for (const _ of range(80)) {
+    await producer.enqueue("/large", "x".repeat(1e6));
+    assert.equal(await client.take("/large", ({ value }) => value.length, { timeoutMs: 60_000 }), 1e6);
+  }
+  await Promise.all([client.close(), producer.close()]);
 });
 
 for (const [how, lose] of Object.entries({

@@ -91,6 +91,12 @@ def test_a_flood_of_refused_turns_fills_no_log_and_holds_up_no_other_write(servi
     assert web.answers()[0]["after_ms"] > 590_000
 
 
+def test_a_turn_that_is_given_back_is_free_for_the_next_caller(web):
+    turns = [web.ask("rate", **LIMIT)["turn"] for _ in range(2)]
+    assert web.ask("rate", **LIMIT, unused_turn=turns[1], takes=False)["retry_after_ms"] == 0
+    assert [web.ask("rate", **LIMIT)["ok"] for _ in range(2)] == [True, False]
+
+
 def test_a_refusal_from_a_read_tells_nothing_to_a_user_without_the_right(service, web):
     limit = LIMIT | {"key": "/secret", "limit": 1}
     assert [service.root.ask("rate", **limit)["ok"] for _ in range(2)] == [True, False]
