@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
 import msgpack
 
 from kvstore.base.codes import MAX_INTEGER, OK, TOO_LARGE
-from kvstore.protocol.fields import VALUE, VERSION
+from kvstore.protocol import KeyValue
 from kvstore.protocol.locks import (
     FOLDERS,
     GONE,
@@ -21,13 +20,13 @@ from kvstore.protocol.locks import (
     has_place,
     key_of,
     line_of,
-    size_in,
 )
 from kvstore.protocol.recipes import QueueNames
 from kvstore.protocol.unpacking import Refused, error_result
-from kvstore.state_machine.recipes.jobs import FreeJobs, delayed_jobs
+from kvstore.state_machine.recipes.jobs import FreeJobs, delayed_jobs, is_free_job
 from kvstore.store.store import Store
 from kvstore.watch.locks import Line, Lines
+from kvstore.watch.places import KnownJobs, Places, jobs_to_count
 
 _DELAYED_JOBS: Final = 32  # a contender further back is woken when those before it leave
 TOO_LONG: Final = error_result(TOO_LARGE, f"the lock has more than {MAX_LINE_KEYS} contenders")
@@ -40,6 +39,15 @@ def _count(store: Store, name: bytes) -> int:
 def keys_of_look(store: Store, lines: Lines, name: bytes) -> int:
     line = lines.by_name.get(name)
     return 1 if line is not None and line.is_known else 1 + _count(store, name)
+
+
+def keys_of_place(store: Store, lines: Lines, read: list[Any]) -> int:
+    _, name, size, _, token, _ = read
+    line = lines.by_name.get(line_of(name, size))
+    if line is None or line.places is None:
+        count = _count(store, line_of(name, size))
+        return 1 + count + (0 if size else jobs_to_count(count))
+    return 1 if size else 1 + _known_jobs(line).cost(line.places.count_before(token))
 
 
 def look(store: Store, lines: Lines, read: list[Any]) -> bytes:
@@ -60,40 +68,57 @@ def look_at_place(store: Store, lines: Lines, free_jobs: FreeJobs, read: list[An
     if has_place(store.get(key_of(line_of(name, size), 0, lease)), lease, token):
         if (line := _line(store, lines, line_of(name, size))) is None:
             return TOO_LONG
-        before = line.before(token)
+        if line.places is None:
+            line.places = Places(_contenders(store, line.name), line.waiters)
+        before, names = line.places.count_before(token), QueueNames(name)
         try:
-            found = _slot(store, before, size) if size else _job(store, free_jobs, name, before, now_ms)
+            if size:
+                found = _slot(line.places, before, size)
+            else:
+                free = _count_free(store, free_jobs, names, _known_jobs(line), before)
+                found = _job(store, names, free, before, now_ms)
         except Refused as refused:
             return refused.result
     result: bytes = msgpack.packb((OK, store.revision, *found))
     return result
 
 
-def _slot(store: Store, before: Iterator[bytes], size: int) -> tuple[int, int]:
+def _slot(places: Places, before: int, size: int) -> tuple[int, int]:
     """A contender with another size holds a slot if it has put its key again. Otherwise it will get one, or
     be refused and leave. One without a size wants a lock, which it shares with nobody."""
-    state = HELD
-    for count, record in enumerate(filter(None, map(store.get, islice(before, size))), 1):
-        named = size_in(record[VALUE])
-        if named and named != size and record[VERSION] > 1:
-            return OTHER_SIZE, min(named, MAX_INTEGER)
-        if named != size or count == size:
-            state = WAITING
-    return state, 0
+    if holder := places.other_among(min(before, size), size, is_confirmed=True):
+        return OTHER_SIZE, min(holder.size, MAX_INTEGER)
+    return WAITING if before >= size or places.other_among(before, size) else HELD, 0
 
 
-def _job(
-    store: Store, free_jobs: FreeJobs, name: bytes, before: Iterator[bytes], now_ms: int
-) -> tuple[int, int]:
+def _known_jobs(line: Line) -> KnownJobs:
+    return line.jobs if line.sources else KnownJobs()
+
+
+def _count_free(store: Store, free_jobs: FreeJobs, names: QueueNames, known: KnownJobs, before: int) -> int:
+    """Returns the number of free jobs, or any number above `before` if there are more. Raises Refused."""
+    known.free -= known.changed
+    known.free.update(key for key in known.changed if is_free_job(store, names, key))
+    known.changed.clear()
+    if len(known.free) <= before and not known.is_all:
+        known.free = set()
+        try:
+            known.free.update(islice(free_jobs.of(store, names), jobs_to_count(before)))
+            known.is_all = len(known.free) < jobs_to_count(before)
+        except Refused:
+            if len(known.free) <= before:  # otherwise only the jobs for later looks were too far away
+                raise
+    return len(known.free)
+
+
+def _job(store: Store, names: QueueNames, free: int, before: int, now_ms: int) -> tuple[int, int]:
     """Gives the free jobs to those in line, one each, and then the delayed ones."""
-    state, names = WAITING, QueueNames(name)
-    for _ in free_jobs.of(store, names):
-        if next(before, None) is None:
-            return HELD, 0
-        state = UNCLAIMED
-    for key in islice(delayed_jobs(store, names), _DELAYED_JOBS):
+    if free > before:
+        return HELD, 0
+    state = UNCLAIMED if free else WAITING
+    for rank, key in enumerate(islice(delayed_jobs(store, names), _DELAYED_JOBS), free):
         due_ms = max(0, names.due_and_id(key)[0] - now_ms)
-        if next(before, None) is None:
+        if rank == before:
             return (state, due_ms) if due_ms else (HELD, 0)
         state = state if due_ms else UNCLAIMED
     return state, 0
@@ -101,10 +126,14 @@ def _job(
 
 def _line(store: Store, lines: Lines, name: bytes) -> Line | None:
     """Returns None if it is too long."""
-    line = lines.by_name.get(name) or Line(name)
+    if (line := lines.by_name.get(name)) is None:
+        line = Line(name)
     if not line.is_known:
         if _count(store, name) > MAX_LINE_KEYS:
             return None
-        keys = sorted(key for each in FOLDERS for key in store.contenders.of(name + each))
-        line.fill(store.records_of(keys))
+        line.fill(_contenders(store, name))
     return line
+
+
+def _contenders(store: Store, name: bytes) -> list[KeyValue]:
+    return store.records_of(sorted(key for each in FOLDERS for key in store.contenders.of(name + each)))

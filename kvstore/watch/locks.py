@@ -8,17 +8,18 @@ contenders.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
-from itertools import takewhile
+from collections.abc import Callable, Iterable
 from math import inf
 from operator import itemgetter
 from typing import Final, Protocol
 
+from kvstore.base.codes import MAX_INTEGER
 from kvstore.protocol import KeyValue
 from kvstore.protocol.fields import CREATE_REVISION, KEY
 from kvstore.protocol.locks import FOLDERS, OF_READERS, is_contender
 from kvstore.protocol.recipes import CLAIM
 from kvstore.store.versions import Change, change_versions
+from kvstore.watch.places import KnownJobs, Places
 
 _LONG_KEYS: Final = 32  # reading more costs more than a request
 _IDLE_SWEEPS: Final = 10  # for which a long line stays without waiters, who mostly ask again at once
@@ -27,8 +28,7 @@ _IDLE_SWEEPS: Final = 10  # for which a long line stays without waiters, who mos
 class Waiter(Protocol):
     name: bytes
     key: bytes
-    is_counted: bool  # it waits for a slot or a job
-    sources: tuple[bytes, ...]  # the folders of those jobs
+    sources: tuple[bytes, ...]  # the folders of the jobs that it waits for
 
 
 class Line:
@@ -39,13 +39,20 @@ class Line:
         self.is_known = False  # False: the next look has to read the store
         self.waiters: dict[bytes, dict[Waiter, None]] = {}  # by key; none is empty
         self.is_long = False  # it is dear to read
-        self.is_counted = False  # such a waiter has been here
+        self.places: Places | None = None  # made by the first look for a slot or a job
         self.sources: tuple[bytes, ...] = ()
+        self.jobs = KnownJobs()  # follows the changes only if there are sources
         self._readers = name + b"/" + OF_READERS
         self._all: OrderedDict[bytes, int] = OrderedDict()
         self._writers: OrderedDict[bytes, int] = OrderedDict()
         # The writers and the readers whose turn has not come. Each leaves once, so it is woken once.
         self._behind: tuple[OrderedDict[bytes, int], ...] = OrderedDict(), OrderedDict()
+
+    def __len__(self) -> int:
+        return len(self._all)
+
+    def forget(self) -> None:
+        self.is_known, self.places, self.jobs = False, None, KnownJobs()
 
     def fill(self, contenders: Iterable[KeyValue]) -> None:
         for tokens in self._all, self._writers, *self._behind:
@@ -65,19 +72,13 @@ class Line:
     def has_turn(self, key: bytes, token: int) -> bool:
         return token <= _first(self._writers if key.startswith(self._readers) else self._all)
 
-    def before(self, token: int) -> Iterator[bytes]:
-        return takewhile(lambda key: self._all[key] < token, self._all)
-
-    def next_waiters(self, after_token: int = 0) -> Iterable[Waiter]:
+    def next_waiters(self, after_token: int = 0) -> dict[Waiter, None]:
         """Returns the first in line that waits here, if it is behind that token. Each answer wakes the next.
 
         So a change wakes one more waiter than it serves, however many wait.
         """
-        if self.is_counted and self.waiters:
-            for key, token in self._all.items():
-                if key in self.waiters:
-                    return self.waiters[key] if token > after_token else ()
-        return ()
+        first = None if self.places is None else self.places.first_waiting()
+        return self.waiters[first.key] if first and first.token > after_token else {}
 
     def follow(self, version: KeyValue) -> Iterable[bytes]:
         """Takes a change of a key in one of its folders. Returns the keys whose state may have changed."""
@@ -88,14 +89,18 @@ class Line:
             token = version[CREATE_REVISION]
             if key not in self._all:
                 if token < next(reversed(self._all.values()), 0):  # an old key has got the lease of its name
-                    self.is_known = False
+                    self.forget()
                     return self.waiters
                 self._append(key, token)
+            if self.places is not None:
+                self.places.put(version)
             return (key,)  # it may have another lease now, whose decimal digits are the same
         if key not in self._all:
             return ()
         for tokens in self._all, self._writers, *self._behind:
             tokens.pop(key, None)
+        if self.places is not None:
+            self.places.discard(key)
         changed = [key]
         for behind in self._behind:
             while behind and self.has_turn(*next(iter(behind.items()))):
@@ -126,11 +131,12 @@ class Lines:
             if len(self.by_name) == 1:
                 self._on_breadth()
         self._idle.pop(line, None)
-        line.is_counted |= waiter.is_counted
         if waiter.sources and not line.sources:
             line.sources = waiter.sources
             self._by_source.update(dict.fromkeys(line.sources, line))
         line.waiters.setdefault(waiter.key, {})[waiter] = None
+        if line.places is not None:
+            line.places.note_waiting(waiter.key)
 
     def remove(self, waiter: Waiter) -> None:
         line = self.by_name[waiter.name]
@@ -138,7 +144,9 @@ class Lines:
         del line.waiters[waiter.key][waiter]
         if not line.waiters[waiter.key]:
             del line.waiters[waiter.key]
-        self.woken.update(dict.fromkeys(line.next_waiters()))
+            if line.places is not None:
+                line.places.note_waiting(waiter.key)
+                self.woken.update(line.next_waiters())
         if not line.waiters:
             if line.is_long:
                 self._idle[line] = 0
@@ -165,25 +173,31 @@ class Lines:
             self._on_breadth()
 
     def feed(self, changes: list[Change]) -> None:
+        oldest: dict[Line, int] = {}  # the lowest token that has changed in a line of slots or workers
         for change in changes:
             for version in change_versions(change):
                 for line in self._by_folder.get(version[KEY].rpartition(b"/")[0], ()):
                     for key in line.follow(version):
                         self.woken.update(line.waiters.get(key, ()))
-                    self.woken.update(dict.fromkeys(line.next_waiters(version[CREATE_REVISION])))
-                if self._by_source:
-                    self._note_job(version)
+                    if line.places is not None:
+                        oldest[line] = min(version[CREATE_REVISION], oldest.get(line, MAX_INTEGER))
+                if self._by_source and (freed := self._note_job(version)) is not None:
+                    oldest[freed] = 0
+        for line, token in oldest.items():
+            self.woken.update(line.next_waiters(token))
 
-    def _note_job(self, version: KeyValue) -> None:
-        """A job may be free once it is put, or its claim is deleted."""
+    def _note_job(self, version: KeyValue) -> Line | None:
+        """Returns the line of workers if a job may be free, because it is put, or its claim is deleted."""
         key, is_put = version[KEY], version[CREATE_REVISION] != 0
-        line = self._by_source.get(key.removesuffix(CLAIM).rpartition(b"/")[0])
-        if line is not None and is_put != key.endswith(CLAIM):
-            self.woken.update(dict.fromkeys(line.next_waiters()))
+        job = key.removesuffix(CLAIM)
+        if (line := self._by_source.get(job.rpartition(b"/")[0])) is None:
+            return None
+        line.jobs.note(job, len(line))
+        return line if is_put != key.endswith(CLAIM) else None
 
     def wake_all(self) -> None:
         """The store was replaced, or rights have changed."""
         for line in self.by_name.values():
-            line.is_known = False
+            line.forget()
             for waiters in line.waiters.values():
                 self.woken.update(waiters)

@@ -39,7 +39,6 @@ class _Contender(Waiter, Look):
     name: bytes
     token: int
     kind: int  # of its present or next look
-    is_counted: bool = False
     sources: tuple[bytes, ...] = ()
 
     def on_result(self, result: bytes) -> None:
@@ -114,7 +113,7 @@ class Turns(WaitingRoom[_Contender]):
             sources = () if folder else (name + b"/jobs", name + b"/jobs-later")
             name, folder = line_of(name, folder), 0
         key = key_of(name, folder, lease)
-        waiter = _Contender(frame, key, self, body, name, token, kind, operation == PLACE, sources)
+        waiter = _Contender(frame, key, self, body, name, token, kind, sources)
         if (cause := self._admit(waiter, min(wait_ms, MAX_WAIT_MS) / 1000, now)) is not None:
             self._look(frame, body, protocol.READ, _Glance(self._replies, frame, cause, wait_ms > 0), now)
             return

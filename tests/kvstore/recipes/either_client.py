@@ -22,9 +22,7 @@ CLIENTS = {"threads": Client, "asyncio": AsyncClient}
 class NoClient:
     """For recipes whose steps a test takes itself."""
 
-    lowlevel = SimpleNamespace(
-        timeout_seconds=5.0, unchecked=bare_name, links=SimpleNamespace(cluster_version=6)
-    )
+    lowlevel = SimpleNamespace(timeout_seconds=5.0, unchecked=bare_name)
 
 
 class EitherClient:

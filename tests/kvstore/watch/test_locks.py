@@ -27,7 +27,6 @@ class Waiter:
     name: bytes
     key: bytes
     place: tuple
-    is_counted: bool = False
     sources: tuple = ()
 
 
