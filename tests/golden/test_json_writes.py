@@ -14,7 +14,7 @@ from kvstore.gateway.json.operations import OPERATIONS, complete_opening, transl
 
 LINES = Path(__file__).with_name("json-writes.txt").read_text().splitlines()
 WRITES = dict(line.rsplit(" ", 1) for line in LINES)
-READS = {"get", "list", "changes", "children", "status"}
+READS = {"get", "list", "changes", "children", "await_job", "status"}
 
 
 def translated(text):

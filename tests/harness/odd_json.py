@@ -10,7 +10,7 @@ from kvstore.gateway.json.operations import OPERATIONS
 
 FOREIGN_SESSION = "0123456789abcdef-1-7"
 WITH_MESSAGE = "put", "delete", "delete_prefix", "txn", "add", "enqueue", "done", "fail"
-IN_SESSION = *WITH_MESSAGE, "grant_lease", "revoke_lease", "rate"
+IN_SESSION = *WITH_MESSAGE, "grant_lease", "revoke_lease", "rate", "work"
 NUMBERS_OF_A_KEY = "version", "create_revision", "mod_revision", "lease"
 NEEDS = {
     "if_key": ["if_mod_revision"],
@@ -58,7 +58,11 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         {"op": "delete", "key": "72"},
         {"op": "delete_prefix", "prefix": "73"},
     ]
+    if op == "done":
+        steps.append({"op": "put", "key": "74", "value": "7", "ttl": 777_777})
+    ends = [{"op": "done"}, {"op": "fail", "delay_ms": 7}, {"op": "fail", "attempts": 7, "error": "7"}]
     values = {
+        "ends": [end | {"job": str(rng.random()), "token": 7} for end in rng.sample(ends, rng.randrange(4))],
         "cluster": session.rpartition("-")[0],
         "session": session + "9" * (op == "close_session"),  # another one, so that this one stays open
         "sequence": rng.randrange(7, 4000),
@@ -67,7 +71,7 @@ def right_request(rng: Random, session: str) -> dict[str, Any]:
         **dict.fromkeys(("period_ms", "once_ms"), 777_777_777),
         "ttl": 777_777 if op == "put" else "7",
         "is_attempt": "token" in names and rng.random() < 0.5,
-        "takes": rng.random() < 0.5,
+        **{name: rng.random() < 0.5 for name in ("takes", "joins")},
         "by": rng.choice([7, -7, "-7"]),
         "token": rng.randrange(1, 30),
         "when": rng.sample([{"key": "7", "value": "7"}, {"key": "7", **number}], rng.randrange(3)),

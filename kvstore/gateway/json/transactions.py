@@ -1,10 +1,11 @@
-"""Translates the conditions and steps of a `txn` in JSON. Pure. Mistakes raise ValueError."""
+"""Translates the conditions and steps of a `txn` or `done` in JSON. Pure. Mistakes raise ValueError."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from kvstore import protocol
+from kvstore.base.codes import PUT_TTL
 from kvstore.gateway.json.parsing import convert_fields
 
 _TARGETS: Final = {
@@ -43,13 +44,30 @@ def condition(fields: dict[str, Any]) -> tuple[Any, ...]:
     return _TARGETS[target], _RELATIONS[relation], key, b"", operand
 
 
-def step(fields: dict[str, Any]) -> tuple[Any, ...]:
+def step(fields: dict[str, Any], where: str = "a txn") -> tuple[Any, ...]:
     if type(op := fields.pop("op", None)) is not str or op not in _STEPS:
         raise ValueError(f"in then, op must be one of {', '.join(_STEPS)}")
-    convert_fields(f"{op} in a txn", fields, *_STEPS[op])
+    convert_fields(f"{op} in {where}", fields, *_STEPS[op])
     if op == "put":
         return protocol.PUT, fields["key"], fields["value"], fields.get("lease", 0), 0
     return (protocol.DELETE, fields["key"], b"", 0) if op == "delete" else prefix_deletion(fields["prefix"])
+
+
+def step_of_done(fields: dict[str, Any]) -> tuple[Any, ...]:
+    """At the end of a job, a put may have a TTL."""
+    if fields.get("op") != "put" or "ttl" not in fields:
+        return step(fields, "done")
+    del fields["op"]
+    convert_fields("put in done", fields, ["key", "value"], ["ttl", "lease"])
+    check_ttl(fields["ttl"], fields.get("lease", 0))
+    return PUT_TTL, fields["key"], fields["value"], fields["ttl"], 0
+
+
+def check_ttl(ttl: int, lease: int) -> None:
+    if lease:
+        raise ValueError("ttl gives the key a lease of its own, so leave out lease")
+    if not ttl:
+        raise ValueError("ttl must be 1 or more; leave it out for a key that stays")
 
 
 def prefix_deletion(prefix: bytes) -> tuple[Any, ...]:

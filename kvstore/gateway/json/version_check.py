@@ -1,6 +1,6 @@
 """Answers a recipe at a node whose cluster seems too old for it.
 
-A leader of release 1.2 would call the command malformed, or let a semaphore work until it first has to wait.
+An older leader would call the command malformed, or let a semaphore work until it first has to wait.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from kvstore.base.codes import UPGRADE_NEEDED
 from kvstore.gateway.pending_requests import Look, PendingFrame
 from kvstore.gateway.refusals import CAUSES, Cause
 from kvstore.gateway.replies import Replies
-from kvstore.protocol.recipes import RECIPES_VERSION
+from kvstore.protocol.recipes import RECIPES_VERSION, WORKERS_VERSION
 from kvstore.protocol.unpacking import error_result
 from raft.actor_messages import Reason
 
-_TOO_OLD: Final = error_result(
-    UPGRADE_NEEDED,
-    "this needs release 2.0 on all members: upgrade the nodes, and start or remove any that is down",
+_RELEASES: Final = {RECIPES_VERSION: "2.0", WORKERS_VERSION: "3.0"}
+_TOO_OLD: Final = (
+    "this needs release %s on all members: upgrade the nodes, and start or remove any that is down"
 )
 
 
@@ -31,13 +31,15 @@ class VersionCheck(Look):
     replies: Replies
     cluster_version: Callable[[], int]
     asked: PendingFrame
+    since: int  # the cluster version that the request needs
 
     def read(self) -> tuple[PendingFrame, list[bytes]]:
         frame = replace(self.asked, is_write=False, kind=protocol.READ, request=self)
-        return frame, [frame.caller.tag + protocol.remembered_body(0, 0, _TOO_OLD)]
+        too_old = error_result(UPGRADE_NEEDED, _TOO_OLD % _RELEASES[self.since])
+        return frame, [frame.caller.tag + protocol.remembered_body(0, 0, too_old)]
 
     def on_result(self, result: bytes) -> None:
-        if self.cluster_version() < RECIPES_VERSION:
+        if self.cluster_version() < self.since:
             self.replies.answer(self.asked, 0, 1, result)
         else:  # this node was behind. Later writes of the connection may have gone on, so this one must not
             self.on_refusal(CAUSES[Reason.NO_LEADER])

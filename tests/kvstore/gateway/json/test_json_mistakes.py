@@ -27,7 +27,7 @@ from tests.kvstore.gateway.json.plain import Plain
 FIRST = int(os.environ.get("ASSENT_FUZZ_SEED", "0"))
 SEEDS = draws(range(FIRST, FIRST + 4 + int(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))))
 NEVER_RIGHT = [None, True, -1, 1.5, [1], {"a": 1}, {"base64": "_"}]
-RIGHT_AFTER_ALL = [("by", -1), ("is_attempt", True)]
+RIGHT_AFTER_ALL = [("by", -1), ("is_attempt", True), ("takes", True), ("joins", True)]
 WRONG = {
     "op": ["", "watch"],
     "key": [7, "\ud800"],  # an empty one has an error of its own
@@ -52,6 +52,9 @@ WRONG = {
     "compare": ["==", ">=", "", 0],
     "when": [{}, "", [[]]],
     "then": [{}, "", [[]]],
+    "ends": [{}, "", [[]]],
+    "count": [65],
+    "job": ["", 7],
 }
 
 
@@ -80,11 +83,15 @@ class Node:
 
 def spoil(rng, request):
     """Makes one mistake in a request, or in a condition or step of it. Returns the name of the field."""
-    part = rng.choice([request, *request.get("when", ()), *request.get("then", ())])
+    part = rng.choice([request, *request.get("when", ()), *request.get("then", ()), *request.get("ends", ())])
     op, name, draw = part.get("op") if part is request else None, rng.choice(list(part)), rng.random()
     never_right = [each for each in NEVER_RIGHT if (name, each) not in RIGHT_AFTER_ALL]
     if draw < 0.15:
-        strays = ["else", *["cluster"] * (op is None), *["wait"] * (op not in ("changes", "lock", "take"))]
+        strays = [
+            "else",
+            *["cluster"] * (op is None),
+            *["wait"] * (op not in ("changes", "lock", "take", "await_job")),
+        ]
         strays += ["message"] * (op not in WITH_MESSAGE) + ["sequence", "oldest_open"] * (
             op not in IN_SESSION
         )
@@ -93,7 +100,7 @@ def spoil(rng, request):
         "op",
         "lease" if op == "lock" else "value",
         "name",
-        "then",
+        "token" if op == "done" else "then",
         "path",
         "prefix",
         "session",

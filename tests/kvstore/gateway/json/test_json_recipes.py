@@ -254,6 +254,8 @@ RECIPES = [
     {"op": "take", "name": "/q", "lease": 1},
     {"op": "done", "name": "/q", "lease": 1, "token": 1},
     {"op": "fail", "name": "/q", "lease": 1, "token": 1},
+    {"op": "work", "name": "/q", "lease": 1},
+    {"op": "await_job", "name": "/q", "lease": 1, "place": 1},
     {"op": "lock", "name": "/s", "lease": 1, "size": 2},
     {"op": "lock", "name": "/s", "lease": 1, "size": 2, "token": 1},
 ]
