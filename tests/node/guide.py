@@ -58,10 +58,11 @@ def _run_example(example, variables):
     code, pipe = example.read_text(), subprocess.PIPE
     with subprocess.Popen(["node", example], env=variables, stdout=pipe, stderr=pipe, text=True) as program:
         try:
-            if "SIGTERM" in code:  # the service runs until it is stopped
+            if "SIGTERM" in code:  # a service or worker runs until it is stopped
                 select.select([program.stdout], [], [], WAIT_SECONDS)
-                discover = sys.executable, example.parent / "discover.py"
-                subprocess.run(discover, env=variables, check=True, timeout=WAIT_SECONDS)
+                if "/services" in code:
+                    discover = sys.executable, example.parent / "discover.py"
+                    subprocess.run(discover, env=variables, check=True, timeout=WAIT_SECONDS)
                 program.terminate()
             output, errors = program.communicate(timeout=WAIT_SECONDS)
         except subprocess.TimeoutExpired as error:

@@ -71,8 +71,10 @@ export class Attempt<Bytes extends boolean> {
   readonly hold: Hold;
   /** Whether the signal had aborted before the work ended. */
   wasLost = false;
+  readonly #ended = Promise.withResolvers<void>();
   /** Settles when the cluster has the outcome. Only the first counts, so a job that was given back is not done. */
-  #outcome: Promise<void> | undefined;
+  readonly ended = handled(this.#ended.promise);
+  #hasOutcome = false;
   #isDone = false;
   /** A `done` with writes, while it is under way. It becomes the outcome unless it is refused. */
   #writing: Promise<void> | undefined;
@@ -92,11 +94,11 @@ export class Attempt<Bytes extends boolean> {
   }
 
   /** Moves a job to the dead ones, whose last attempt has had no outcome. */
-  bury(): Promise<void> {
-    return this.interrupt(NO_OUTCOME, { op: "fail", attempts: this.job.attempt - 1, error: NO_OUTCOME });
+  bury(): void {
+    this.interrupt(NO_OUTCOME, { op: "fail", attempts: this.job.attempt - 1, error: NO_OUTCOME });
   }
 
-  /** Settles as the work does. The outcome is then under way, and `finish` waits for it. */
+  /** Settles as the work does. The outcome is then under way, and `ended` waits for it. */
   async run<T>(position: Position, work: JobWork<T, Bytes>): Promise<T> {
     const { runningJobs } = this.claimant.transport;
     runningJobs.add(this);
@@ -104,7 +106,7 @@ export class Attempt<Bytes extends boolean> {
       const result = await this.hold.run(position, async () => {
         const result = await work(this.#asSeenByWork());
         while (this.#writing) await this.#writing.catch(ignore);
-        if (this.#refusal && !this.#outcome) throw this.#refusal;
+        if (this.#refusal && !this.#hasOutcome) throw this.#refusal;
         return result;
       });
       this.#end(DONE);
@@ -119,18 +121,11 @@ export class Attempt<Bytes extends boolean> {
     }
   }
 
-  /** Waits until the cluster has the outcome of `run`. */
-  async finish(): Promise<void> {
-    while (this.#writing) await this.#writing.catch(ignore);
-    await this.#outcome;
-  }
-
   /** Ends the attempt without waiting for its work. An outcome that the work has chosen comes first. */
-  interrupt(why: AssentError | string, outcome: Request): Promise<void> {
+  interrupt(why: AssentError | string, outcome: Request): void {
     this.claimant.transport.runningJobs.delete(this);
-    const ended = this.#end(outcome); // first, because a listener of the signal could choose another
+    this.#end(outcome); // first, because a listener of the signal could choose another
     this.hold.end(why);
-    return ended;
   }
 
   failure(error: unknown, isFinal = false): Request {
@@ -183,8 +178,8 @@ export class Attempt<Bytes extends boolean> {
       checkFields("the options", options, ["then"]);
       const { fields, lease } = this.claimant;
       const then = new Write(options.then ?? [], {}, lease.cluster).steps;
-      if (this.#isDone && !then.length) return await this.#outcome;
-      if (this.#outcome) throw new AssentError("job_lost", "the job has had its outcome already");
+      if (this.#isDone && !then.length) return await this.ended;
+      if (this.#hasOutcome) throw new AssentError("job_lost", "the job has had its outcome already");
       if (this.hold.isOver) throw this.hold.signal.reason;
       if (!then.length) return await this.#end(DONE);
       this.#writing = this.#write({ op: "done", ...fields, job: this.job.job, token: this.job.token, then });
@@ -199,7 +194,8 @@ export class Attempt<Bytes extends boolean> {
     this.hold.mute();
     try {
       await this.claimant.transport.jobs.ask(request, this.claimant.patience);
-      [this.#outcome, this.#isDone] = [Promise.resolve(), true];
+      this.#hasOutcome = this.#isDone = true;
+      this.#ended.resolve();
     } catch (error) {
       this.#refusal = naming(error, "done", this.claimant.name);
       if (hasCode(error, "job_lost")) this.hold.lose("its claim is gone");
@@ -211,15 +207,17 @@ export class Attempt<Bytes extends boolean> {
   }
 
   #end(outcome: Request): Promise<void> {
-    if (this.#writing) return handled(this.#writing.catch(ignore).then(() => this.#end(outcome)));
-    if (this.#outcome) return this.#outcome;
-    this.hold.mute();
-    this.#isDone = outcome === DONE;
-    const { operation, name } = this.claimant;
-    this.#outcome = this.send(outcome).then(ignore, (error) => {
-      throw naming(error, operation, name, { mayHaveApplied: true });
-    });
-    return handled(this.#outcome);
+    if (this.#writing) this.#writing.catch(ignore).then(() => void this.#end(outcome));
+    else if (!this.#hasOutcome) {
+      const { operation, name } = this.claimant;
+      [this.#hasOutcome, this.#isDone] = [true, outcome === DONE];
+      this.hold.mute();
+      this.send(outcome).then(
+        () => this.#ended.resolve(),
+        (error) => this.#ended.reject(naming(error, operation, name, { mayHaveApplied: true })),
+      );
+    }
+    return this.ended;
   }
 }
 

@@ -2,10 +2,10 @@
 
 import { inspect } from "node:util";
 
-export function warn(message: string, error: unknown): void {
+export function warn(message: string, error?: unknown): void {
   let detail: string | undefined;
   try {
-    detail = inspect(error);
+    if (error !== undefined) detail = inspect(error);
   } catch {} // a program can throw what has no text
   process.emitWarning(message, { type: "AssentWarning", detail });
 }
