@@ -178,6 +178,7 @@ SORT_DESCENDING: Final = 1
 TREE_ONLY: Final = 2
 # Flags of LEASE_TIME_TO_LIVE.
 LEASE_KEYS: Final = 1
+MAY_LOCK: Final = 1  # of LEASE_LIST: without the keys' leases that have no contender for a lock
 
 EVENT_PUT: Final = 0
 EVENT_DELETE: Final = 1

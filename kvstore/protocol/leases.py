@@ -76,6 +76,11 @@ def list_body() -> bytes:
     return _pack((LEASE_LIST,))
 
 
+def page_body(after: int, limit: int, flags: int = 0) -> bytes:
+    """A LEASE_LIST of some ids. Nodes before 3.0 refuse it."""
+    return _pack((LEASE_LIST, after, limit, flags))
+
+
 def tick_body(time_ms: int, seen_index: int, earlier: Sequence[tuple[int, int]] = ()) -> bytes:
     """`seen_index` is the last entry that was applied when the clock showed `time_ms`. `earlier` has such
     pairs for earlier moments, in order. During a grace their times are later than `time_ms`."""

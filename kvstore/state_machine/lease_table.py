@@ -12,6 +12,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final
 
 NEVER_MS: Final = 1 << 62
@@ -150,6 +151,11 @@ class LeaseTable:
         """Returns the blocks that may have these ids. They are good until the next change."""
         starts = self._starts
         return self._blocks[bisect_right(starts, ids.start) : bisect_left(starts, ids.stop) + 1]
+
+    def ids(self, ids: range) -> list[int]:
+        """Returns those of these ids that a lease has."""
+        found = [*chain.from_iterable(block.ids for block in self.blocks(ids))]
+        return found[bisect_left(found, ids.start) : bisect_left(found, ids.stop)]
 
     def owners(self, ids: range) -> Iterator[int]:
         """Yields the owner of each lease among these ids."""

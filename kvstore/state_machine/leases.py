@@ -111,13 +111,21 @@ class Leases:
         return max(self._counted_ms, self.time_ms)
 
     @property
+    def unseen_count(self) -> int:
+        """How many leases have no end yet."""
+        return len(self._renewed)
+
+    @property
     def are_held(self) -> bool:
         """Whether any lease belongs to a client. The other leases only expire idle keys."""
         return self.all.total > self._idle_count
 
     def ids(self) -> list[int]:
         """Looks at all leases: for tests and tools."""
-        return [*chain.from_iterable(block.ids for block in self._table.blocks(ALL_IDS))]
+        return self._table.ids(ALL_IDS)
+
+    def ordinary_ids(self) -> list[int]:
+        return [*chain.from_iterable(map(self._table.ids, self._ordinary_ranges()))]
 
     def is_of_key(self, lease: int) -> bool:
         return lease in self._own_ids or lease in SPARE_LEASES
@@ -225,8 +233,8 @@ class Leases:
             return -1
         return max(0, (ends_at_ms - self.counted_ms) // MILLISECONDS) if ends_at_ms else ttl_seconds
 
-    def ended(self, time_ms: int) -> list[int]:
-        """Returns all ordinary leases that have ended by then, followed by some of the keys' leases.
+    def ended(self, time_ms: int, urgent: Iterable[int] = ()) -> list[int]:
+        """Returns all ordinary and `urgent` leases that have ended by then, and then some keys' leases.
 
         Those are the newest, because a key that lives for a short time may serve as a lock.
         """
@@ -234,9 +242,10 @@ class Leases:
             return []
         self._earliest_ms = self.next_end_ms = NEVER_MS
         found: list[int] = []
-        for ids in self._ordinary_ids():
+        for ids in self._ordinary_ranges():
             for block in self._due_blocks(ids, time_ms):
                 found += self._search(block, ids, time_ms)
+        first = {lease for lease in urgent if self.is_of_key(lease) and self.has_ended(lease, time_ms)}
         of_keys: list[int] = []
         due = (
             (block, ids)
@@ -248,9 +257,9 @@ class Leases:
                 self._earliest_ms, self.next_end_ms = 0, time_ms  # the next search is due at once
                 break
             of_keys += self._search(block, ids, time_ms)
-        return found + sorted(of_keys)
+        return found + sorted(first) + sorted({*of_keys} - first)
 
-    def _ordinary_ids(self) -> tuple[range, ...]:
+    def _ordinary_ranges(self) -> tuple[range, ...]:
         own = self._own_ids
         return range(SPARE_LEASES.start), range(SPARE_LEASES.stop, own.start), range(own.stop, ALL_IDS.stop)
 
@@ -272,6 +281,10 @@ class Leases:
         return ended[bisect_left(ended, ids.start) : bisect_left(ended, ids.stop)]
 
     # -- as a whole ------------------------------------------------------------------------------------
+
+    def frozen_blocks(self) -> list[Block]:
+        """Returns the blocks of the table as of this call."""
+        return self._table.frozen()
 
     def frozen(self) -> Iterator[LeaseState]:
         """Returns all leases as of this call, in order of their ids."""

@@ -17,7 +17,6 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from kvstore.protocol.fields import CREATE_REVISION, KEY
-from kvstore.protocol.leases import line_of_key
 from kvstore.store.kept import Kept
 from kvstore.store.store import Store
 
@@ -69,8 +68,7 @@ def bump_store(store: Store, revision: int, kept: Kept, *, follows_etcd: bool = 
     store = store.bumped(revision)
     if follows_etcd:
         return store
-    leased = ((key, lease) for lease in store.leases() for key in store.leased_keys(lease))
-    keys = [key for key, lease in leased if line_of_key(key, lease) is not None]
+    keys = [key for line in store.contenders.values() for key in line]
     if not keys:
         return store
     contenders = sorted(store.delete_keys(sorted(keys)), key=itemgetter(CREATE_REVISION, KEY))

@@ -78,9 +78,6 @@ class StoreRestorer:
                 self._users.limits, store.quotas = self._reader.rules.loaded()
         except (ImpossibleStore, ValueError, TypeError) as error:
             raise CorruptState(str(error)) from error
-        unknown = [lease for lease in store.leases() if lease not in self._leases]
-        if unknown:
-            raise CorruptState(f"keys name lease {unknown[0]}, and there is none")
         numbering = Numbering(bool(header.awaits_bump), header.id_offset)
         parts = store, self._users, self._sessions, self._leases, self._history
         state = State(*parts, header.applied_index, numbering, max(version, header.rules))
@@ -111,7 +108,7 @@ class _GrowingStore:
         self._users.revision, self._users.must_log_in = header.users_revision, bool(header.must_log_in)
         self._leases.time_ms = header.time_ms
         self._leases.follow(header.revision)
-        self.builder = StoreBuilder(header.revision, header.compact_revision)
+        self.builder = StoreBuilder(header.revision, header.compact_revision, self._leases.__contains__)
         self.loader = HistoryLoader(self._history, header.began_revision, header.revision)
 
     def take_versions(self, versions: Sequence[KeyValue]) -> None:

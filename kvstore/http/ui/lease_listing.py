@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from bisect import bisect_right
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypedDict
+from typing import Any, Final, NamedTuple, TypedDict
 
-from kvstore.client import AsyncClient, PermissionDenied
-from kvstore.client.ops.kv import Consistency
+from kvstore.client import AsyncClient, BadRequest, PermissionDenied
+from kvstore.client.ops.call import read_call
+from kvstore.client.ops.kv import Consistency, read_kind
+from kvstore.client.results import decode_lease_list
+from kvstore.protocol.leases import page_body
 
 MAX_KEYS: Final = 10_000  # that a lease can have
 AT_ONCE: Final = 1000  # leases that are asked for together; the client takes more requests than this
@@ -36,6 +40,28 @@ class SeenLease(NamedTuple):
     def digest(self) -> str:
         """Stands for what ends with the lease. Of keys that were not read, only the number counts."""
         return hashlib.sha256(repr((self.key_count, sorted(self.keys or ()))).encode()).hexdigest()
+
+
+class Page(NamedTuple):
+    ids: list[int]
+    total: int  # of all leases of the cluster
+
+
+async def list_leases(
+    client: AsyncClient, reading: Reading, limit: int, *, after: int = 0, flags: int = 0
+) -> Page:
+    """Asks only for the ids that are needed: with keys that have a TTL, there may be millions."""
+    call = read_call(page_body(after, limit, flags), _decode_page, read_kind(reading["consistency"]))
+    try:
+        page: Page = await client.lowlevel.ask(call, reading["timeout_seconds"])
+    except BadRequest:  # during an upgrade, from a node that knows no pages
+        ids = (await client.leases(**reading)).ids
+        return Page(ids[bisect_right(ids, after) :][:limit], len(ids))
+    return page
+
+
+def _decode_page(result: list[Any]) -> Page:
+    return Page(decode_lease_list(result).ids, result[3])
 
 
 async def read_leases(

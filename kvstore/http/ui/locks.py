@@ -13,11 +13,12 @@ from itertools import takewhile
 from time import monotonic
 from typing import Final, NamedTuple
 
+from kvstore.base.codes import MAX_INTEGER, MAY_LOCK
 from kvstore.client import AsyncClient, Compacted, KeyValue, PermissionDenied, RangeResult
 from kvstore.client.locks.contenders import READERS, find_all, is_directly_in, lock_of
 from kvstore.http.ui import gaps
 from kvstore.http.ui.key_search import name_pages, readable_spans
-from kvstore.http.ui.lease_listing import Reading, read_leases
+from kvstore.http.ui.lease_listing import Reading, list_leases, read_leases
 from kvstore.http.ui.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.ui.past_reader import PastReader
 from kvstore.http.ui.recipe_places import is_lock
@@ -94,7 +95,7 @@ class LockLines:
         return found
 
     async def _by_leases(self, reading: Reading) -> Found:
-        ids = (await self._client.leases(**reading)).ids
+        ids = (await list_leases(self._client, reading, MAX_INTEGER, flags=MAY_LOCK)).ids
         leases = [each for each in ids if not is_shared_lease(each)]  # those have no contender
         seen = await read_leases(self._client, leases[:MAX_LEASES], MAX_KEYS, reading)
         names = {lock_of(key, lease.id) for lease in seen for key in lease.keys or ()}

@@ -14,7 +14,7 @@ from kvstore.client import AsyncClient, PermissionDenied, Right, UserList
 from kvstore.client.ops.kv import key_prefix, range_call
 from kvstore.client.ops.users import EVERYTHING, OPERATION, users_call
 from kvstore.http.ui.answers import text_of
-from kvstore.http.ui.lease_listing import Reading
+from kvstore.http.ui.lease_listing import Reading, list_leases
 
 UNKNOWN_PATHS: Final = "the paths that you have from other users were not searched: only admins can list them"
 _ALL_KEYS: Final = key_prefix(b"")
@@ -57,7 +57,7 @@ class OwnRights:
         """A user may not read the users whose rights it has. So it tries the two rights that name no path."""
         rights = []
         with suppress(PermissionDenied):
-            await self._client.leases(**reading)
+            await list_leases(self._client, reading, 1)
             rights.append(OPERATION)
         with suppress(PermissionDenied):
             call = range_call(_ALL_KEYS, reading["consistency"], limit=1, keys_only=True, uncounted=True)

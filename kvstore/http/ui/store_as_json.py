@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from bisect import bisect_right
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -42,7 +41,7 @@ from kvstore.http.ui import gaps
 from kvstore.http.ui.answers import Found, as_json, in_words, text_of
 from kvstore.http.ui.key_history import last_deletion, past_versions
 from kvstore.http.ui.key_search import ALL_KEYS, keys_containing, readable_spans
-from kvstore.http.ui.lease_listing import MAX_KEYS, Reading, SeenLease, read_leases
+from kvstore.http.ui.lease_listing import MAX_KEYS, Reading, SeenLease, list_leases, read_leases
 from kvstore.http.ui.locks import Line, LockLines
 from kvstore.http.ui.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.ui.past_reader import Moment, PastReader
@@ -326,14 +325,13 @@ class _Store:
 
     async def leases(self, asked: Question, reading: Reading) -> Found:
         """The leases that follow the id `after`, each with some of its keys."""
-        ids = (await self._client.leases(**reading)).ids
-        first = bisect_right(ids, asked.number("after"))
-        some = ids[first : first + PAGE_LEASES]
+        ids, total = await list_leases(self._client, reading, PAGE_LEASES + 1, after=asked.number("after"))
+        some = ids[:PAGE_LEASES]
         seen = await read_leases(self._client, some, FEW_KEYS, reading)
         owners = await self._owners(some, reading)
         leases = [_lease(lease, SHOWN_KEYS, owners, reading) for lease in seen]
-        last = str(some[-1]) if first + PAGE_LEASES < len(ids) else ""
-        return {"leases": leases, "count": len(ids), "more_after": last, "gaps": [_hidden_keys(seen)]}
+        last = str(some[-1]) if len(ids) > PAGE_LEASES else ""
+        return {"leases": leases, "count": total, "more_after": last, "gaps": [_hidden_keys(seen)]}
 
     async def keys_of_lease(self, asked: Question, reading: Reading) -> Found:
         """The lease with this `id`, and all of its keys."""
