@@ -12,6 +12,7 @@ import time
 from typing import Any
 
 LONG_TURN_SECONDS = 0.1
+LOGGED_SECONDS = float(os.environ.get("LOGGED_TURN_SECONDS", LONG_TURN_SECONDS))
 
 
 def time_turns() -> None:
@@ -31,7 +32,7 @@ def time_turns() -> None:
     def timed_turn(system: System, timeout_seconds: float | None = 0.0) -> None:
         worked, computed, synced = system.turn_seconds.sum_seconds, time.thread_time(), synced_seconds
         turn(system, timeout_seconds)
-        if (seconds := system.turn_seconds.sum_seconds - worked) > LONG_TURN_SECONDS:
+        if (seconds := system.turn_seconds.sum_seconds - worked) > LOGGED_SECONDS:
             times = seconds, time.thread_time() - computed, synced_seconds - synced
             log.info("event=long_turn seconds=%.3f processor=%.3f sync=%.3f", *times)
 

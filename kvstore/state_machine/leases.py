@@ -31,7 +31,7 @@ MIN_TTL_SECONDS: Final = 2  # a shorter TTL is raised to this
 MILLISECONDS: Final = 1000  # of a second
 # One search finds about this many keys' leases that have ended, in at most so many blocks. The next one finds
 # the same until they are gone. So no more expiries than these wait in the log before that of a lock.
-ENDING_KEY_LEASES: Final = 1500
+ENDING_KEY_LEASES: Final = 1000
 SEARCHED_BLOCKS: Final = 500
 
 type LeaseState = tuple[int, int, int, int, int]

@@ -129,7 +129,7 @@ def apply_puts(
     sizes = map(add, map(len, bodies), map(len, results))
     touched = list(accumulate(map(add, map(add, sizes, overwritten), repeat(put_bytes))))
     count = bisect_right(touched, most_bytes) + 1
-    if store.leases():  # whether a lease ends with its key depends on its keys right after that put
+    if store.has_leased_keys:  # whether a lease ends with its key depends on its keys right after that put
         count = next((n for n, record in enumerate(records[:count], 1) if record and record[LEASE]), count)
     count = sessions.remember_all_new(
         puts.session_ids[:count],

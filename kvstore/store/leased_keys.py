@@ -2,24 +2,41 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from typing import Final
 
-class LeasedKeys(dict[int, tuple[bytes] | set[bytes]]):
-    """Has no lease without a key. Most leases have one key, and a tuple takes a fifth of a set's memory."""
+_SHARD_BITS: Final = 16
+
+type Shard = dict[int, tuple[bytes] | set[bytes]]
+"""Most leases have one key, and a tuple takes a fifth of a set's memory."""
+
+
+class LeasedKeys(dict[int, Shard]):
+    """Has a shard for neighbouring ids. No shard is empty, and no lease is without a key.
+
+    One dict for a million keys with a TTL would be rehashed in the same turn as that of their records.
+    """
+
+    def of(self, lease: int) -> Collection[bytes]:
+        shard = self.get(lease >> _SHARD_BITS)
+        return shard[lease] if shard and lease in shard else ()
 
     def add(self, key: bytes, lease: int) -> None:
-        keys = self.get(lease)
-        if keys is None:
-            self[lease] = (key,)
-        elif isinstance(keys, tuple):
-            self[lease] = {*keys, key}
+        shard = self.setdefault(lease >> _SHARD_BITS, {})
+        if lease not in shard:
+            shard[lease] = (key,)
+        elif isinstance(keys := shard[lease], tuple):
+            shard[lease] = {*keys, key}
         else:
             keys.add(key)
 
     def discard(self, key: bytes, lease: int) -> None:
-        keys = self.get(lease, ())
+        keys = self.of(lease)
         if key not in keys:
             return  # memory was damaged, which the fingerprint shows
         if isinstance(keys, set) and len(keys) > 1:
             keys.remove(key)
+        elif len(shard := self[lease >> _SHARD_BITS]) > 1:
+            del shard[lease]
         else:
-            del self[lease]
+            del self[lease >> _SHARD_BITS]

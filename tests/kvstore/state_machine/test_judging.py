@@ -151,6 +151,14 @@ def test_a_lease_shows_its_owner_only_the_keys_that_it_may_read() -> None:
     assert world.read("admin", body)[4:] == [2, [b"/app/mine", b"/billing/secret"]]
 
 
+def test_the_refusal_of_the_keys_of_a_lease_names_none_of_them() -> None:
+    world = World()
+    world.log.apply(leases.grant_body(0, 0, 0, 10, 5))
+    world.log.put(b"/billing/secret", lease=5)
+    code, text = world.read("owner", leases.time_to_live_body(5, LEASE_KEYS))
+    assert code == PERMISSION_DENIED and "lease 5" in text and "secret" not in text
+
+
 def test_many_puts_in_the_session_of_another_user_are_refused_too() -> None:
     world = World()
     mark = user_tag_of(world.users["autopilot"])

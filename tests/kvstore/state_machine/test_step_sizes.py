@@ -293,7 +293,7 @@ def test_a_state_that_was_replaced_is_given_up_as_a_whole_and_in_small_parts(
     machine.store.take_changes()
     sessions, leased = machine.sessions, machine.store._leased
     results = sessions._sessions[session_id].results
-    tables: list[Collection[object]] = [sessions._sessions, sessions._by_nonce, leased[7], results]
+    tables: list[Collection[object]] = [sessions._sessions, sessions._by_nonce, leased.of(7), results]
     sizes = [sum(map(len, tables))]
     del leased
     restore_all(machine, log.machine.snapshot())

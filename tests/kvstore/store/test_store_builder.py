@@ -31,6 +31,10 @@ def any_store(chance: Random) -> Store:
     return store
 
 
+def leased(store: Store) -> dict[int, set[bytes]]:
+    return {lease: set(keys) for shard in store._leased.values() for lease, keys in shard.items()}
+
+
 def built(store: Store, parts: list[list[KeyValue]]) -> Store:
     builder = StoreBuilder(store.revision, store.compact_revision)
     for part in parts:
@@ -50,9 +54,7 @@ def test_parts_that_are_cut_anywhere_make_the_same_store(seed: int) -> None:
     again = built(store, parts)
     assert again.digest() == store.digest() and again.fingerprint == store.fingerprint
     assert again.data_bytes == store.data_bytes
-    assert {lease: again.leased_keys(lease) for lease in again.leases()} == {
-        lease: store.leased_keys(lease) for lease in store.leases()
-    }
+    assert leased(again) == leased(store)
     for _ in range(100):  # what follows has the same effect
         key, value = b"k%03d" % chance.randrange(300), b"later"
         assert again.put(key, value, 0) == store.put(key, value, 0)

@@ -8,6 +8,7 @@ import pytest
 
 from kvstore.errors import PermissionDenied
 from kvstore.http.ui import locks
+from kvstore.protocol.leases import page_body
 from kvstore.recipes import Queue, RateLimit
 from kvstore.system.key_files import ClientKeys, new_pair
 from tests.kvstore.http.conftest import World
@@ -60,6 +61,28 @@ def test_the_shared_lease_of_rate_limits_casts_no_doubt_on_the_locks(world, site
     monkeypatch.setattr(locks, "MAX_KEYS", 0)
     RateLimit(world.root, "/limit", 5, 600).acquire()
     assert site.browser("boss").ok("locks") == {"locks": []}
+
+
+def test_keys_with_a_ttl_hide_no_lock(world, site, monkeypatch):
+    monkeypatch.setattr(locks, "MAX_LEASES", 2)
+    for number in range(3):
+        world.root.put(f"/results/{number}", "", ttl_seconds=600)
+    shared = world.root.get("/results/2").lease
+    world.root.put(f"/results/lock/{shared:x}", "", lease=shared)
+    with world.root.lock("/results/other"):
+        found = site.browser("boss").ok("locks")
+    world.root.delete_all("/results/")
+    assert [each["name"] for each in found["locks"]] == ["/results/lock", "/results/other"]
+    assert "gaps" not in found
+
+
+def test_leases_are_listed_by_a_node_that_knows_no_pages(world, site, monkeypatch):
+    with world.root.lease(600) as first, world.root.lease(600) as second:
+        paged = site.browser("boss").ok(f"leases?after={first.id}")
+        monkeypatch.setattr("kvstore.http.ui.lease_listing.page_body", lambda *_: page_body(0, 1, 64))
+        whole = site.browser("boss").ok(f"leases?after={first.id}")
+        assert whole["leases"][0]["id"] == paged["leases"][0]["id"] == str(second.id)
+        assert whole["count"] == paged["count"] >= 2
 
 
 def test_inherited_paths_that_were_not_searched_are_named_as_the_reason(world):
