@@ -7,11 +7,20 @@ client goes on.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from typing import Any
 
 from kvstore.client.logger import client_log
 
 _tasks: set[Any] = set()  # the event loop keeps only weak references
+
+
+def error_text(error: BaseException) -> str:
+    """Describes an exception of the program, whose own `__str__` may fail."""
+    text = type(error).__name__
+    with suppress(Exception):
+        text = f"{text}: {error}".removesuffix(": ")
+    return text
 
 
 def call_back(failure: str, function: Callable[..., object] | None, *arguments: object) -> None:

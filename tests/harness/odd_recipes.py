@@ -8,6 +8,7 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.base import codes
+from kvstore.protocol.recipes import encode_ends
 from kvstore.protocol.transaction_encoding import encode_list
 
 MOST_MS = 10**12
@@ -25,8 +26,19 @@ def right_recipe(rng: Random) -> list:
     limit, period = one([1, 1000, 1001, 10**9]), one([1, 1000, MOST_MS])
     values = [one([b"", bytes(300)])] * one([0, 1, 1, 1, 8, 128])
     error = one(["", "\U0001f600" * 500])
+    job, token = one([b"", b"000-0-", b"/" * 4096]), one([0, 1, LARGEST])
+    ends = [
+        (job[:4000] + b"%d" % at, token, rng.randrange(5), span, error) for at in range(one([0, 0, 1, 64]))
+    ]
+    writes = [
+        (codes.PUT_TTL, b"/t", b"", 9_000_000_000, 0),
+        (codes.PUT, b"/p", b"", lease, 0),
+        (codes.DELETE, key, b"", 0),
+    ]
     return one(
         [
+            [codes.WORK, key, lease, one([0, 1, 64]), one([0, 1]), encode_ends(ends)],
+            [codes.DONE_WITH, key, lease, job, token, one([0, 1]), encode_list(writes[rng.randrange(4) :])],
             [codes.ADD, key, one([b"0", b"-1", b"9" * 600])],
             [codes.PUT_TTL, key, b"", one([0, 9_000_000_000]), one([0, 1, 2, 3]), compares],
             [codes.RATE, key, limit, period, span, one([0, 0, 1, LARGEST]), one([0, 1, 1])],

@@ -1,4 +1,4 @@
-"""queue: lists queues, shows their dead jobs, and retries those.
+"""queue: adds jobs, lists queues, shows their dead jobs, and retries those.
 
 Knows the upkeep of queues and how results are written.
 """
@@ -10,9 +10,11 @@ from collections.abc import Sequence
 import click
 
 from kvstore.cli import ListsByDefault, exit_codes, output
-from kvstore.cli.data.kv import key_bytes
+from kvstore.cli.data.kv import key_bytes, read_standard_input
 from kvstore.cli.options import Invocation
+from kvstore.cli.params import Duration
 from kvstore.errors import PermissionDenied
+from kvstore.protocol.recipes import MAX_PRIORITY
 from kvstore.system.this_system import bytes_of
 
 MAX_QUEUES = 10_000  # of one list
@@ -21,7 +23,7 @@ _TABLE_ROWS = 1000  # a table needs all of its rows at once, so further rows beg
 
 @click.group("queue", cls=ListsByDefault)
 def queue() -> None:
-    """Show queues and their dead jobs, and retry those.
+    """Add jobs, show queues and their dead jobs, and retry those.
 
     Without a command, it lists the queues. Write a NAME or PATH as your programs do, with or without a first
     slash.
@@ -57,6 +59,61 @@ def list_queues(invocation: Invocation, path: str | None) -> None:
     if is_cut:
         output.say(f"assent: these are only {MAX_QUEUES} of the queues: give a longer PATH")
         raise click.exceptions.Exit(exit_codes.REFUSED)
+
+
+@queue.command("put")
+@click.argument("name")
+@click.argument("values", metavar="VALUE...", nargs=-1, required=True)
+@click.option(
+    "--priority",
+    type=click.IntRange(0, MAX_PRIORITY),
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="Lower ones come first.",
+)
+@click.option("--delay", type=Duration(), help="Let no worker get the jobs for this long.")
+@click.option("--once", metavar="MARK", help="Add nothing if a recent put had this mark, and show its ids.")
+@click.option("--once-for", type=Duration(), help="Keep the mark for this long.  [default: 1h]")
+@click.pass_obj
+def put(
+    invocation: Invocation,
+    name: str,
+    values: tuple[str, ...],
+    priority: int,
+    delay: int | None,
+    once: str | None,
+    once_for: int | None,
+) -> None:
+    """Add a job for each VALUE to the queue NAME, all or none, and show their ids.
+
+    If a VALUE is -, it is read from standard input, byte for byte.
+    """
+    from kvstore.recipes.queue import Queue
+
+    if once == "":  # as from a variable that is not set
+        raise click.UsageError("--once needs a mark that is not empty")
+    if once_for and once is None:
+        raise click.UsageError("--once-for needs --once")
+    if values.count("-") > 1:
+        raise click.UsageError("only one VALUE can be read from standard input")
+    jobs = [read_standard_input() if value == "-" else bytes_of(value) for value in values]
+    with invocation.client() as client:
+        try:
+            ids = Queue(client, _name(name)).put(
+                *jobs,
+                priority=priority,
+                delay_seconds=delay or 0,
+                once=bytes_of(once or ""),
+                once_seconds=once_for or "1h",
+            )
+        except ValueError as error:
+            raise click.UsageError(str(error)) from None
+    if invocation.write_out == "json":
+        output.write_json({"ids": ids})
+    else:
+        for job_id in ids:
+            output.write_line(job_id.encode())
 
 
 @queue.command("dead")

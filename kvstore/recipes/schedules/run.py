@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client import both
 from kvstore.client.both import AnyClient
+from kvstore.client.callbacks import error_text
 from kvstore.client.errors import HeldByAnother, NotHeld
 from kvstore.client.locks.line import Contender, KeptLease
 from kvstore.client.logger import client_log
@@ -194,7 +195,7 @@ class Run(Held[AnyClient]):
             yield from self._record_outcome("")
         elif is_failure(error):
             with suppress(NotHeld, *OUTAGES):  # the block's own exception says more
-                yield from self._record_outcome(f"{type(error).__name__}: {error}".removesuffix(": "))
+                yield from self._record_outcome(error_text(error))
         else:
             self._is_interrupted = True
             self._limit.cancel()

@@ -20,7 +20,7 @@ from tests.kvstore.state_machine.recipes.recipe_log import START_MS, RecipeLog
 
 FIRST = int(os.environ.get("ASSENT_FUZZ_SEED", "0"))
 SEEDS = draws(range(FIRST, FIRST + 4 + int(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))))
-WITH_TIME = codes.RATE, codes.ENQUEUE, codes.TAKE, codes.FINISH
+WITH_TIME = codes.RATE, codes.ENQUEUE, codes.TAKE, codes.FINISH, codes.WORK
 OTHERS = [codes.PUT, b"7", b"7", 0, 0], [codes.DELETE, b"7", b"", 0], [codes.LEASE_KEEPALIVE, *WITH_TIME]
 # Numbers whose bytes look like operations, line breaks or the marks of longer numbers.
 NUMBERS = 1, 10, codes.RATE, 0x7F, 0xCC, 0x0A37, 0x3737_3737, 0xCF0A_0A0A_0A0A, LARGEST

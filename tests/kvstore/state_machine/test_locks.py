@@ -101,6 +101,8 @@ OTHERS: dict[int, bytes] = {
     codes.PUT_TTL: of(codes.PUT_TTL, b"k", b"", 9, 0, b""),
     codes.ENQUEUE: of(codes.ENQUEUE, b"q", 0, 0, b"", 0, b"job"),
     codes.TAKE: of(codes.TAKE, b"q", 1, 0),
+    codes.WORK: of(codes.WORK, b"q", 1, 1, 0, b"\x90"),
+    codes.DONE_WITH: of(codes.DONE_WITH, b"q", 1, b"", 1, 0, b""),
 }
 SHORT: dict[int, bytes] = {
     codes.ADD: of(codes.ADD, b"n", b"1"),

@@ -103,3 +103,33 @@ def test_a_retry_says_what_it_has_left_and_fails_then(client, ids):
         "left": [{"id": ids[1], "reason": "is claimed by a worker"}],
     }
     assert run().stdout == "/app/mail\t3\t0\t0\t0\n"
+
+
+def test_put_adds_jobs_with_a_priority_a_delay_and_a_mark(client):
+    queue = Queue(client, "/app/mail")
+    ids = run("put", "/app/mail", "a", "b").stdout.split()
+    marked = "put", "/app/mail", "first", "--priority=5", "--once=night-7", "--once-for=2d", "-w", "json"
+    [first] = json.loads(run(*marked).stdout)["ids"]
+    assert json.loads(run(*marked).stdout) == {"ids": [first]}
+    run("put", "/app/mail", "later", "--delay=1h")
+    for job_id in first, *ids:
+        with queue.take(wait_seconds=0) as job:
+            assert job.id == job_id
+    assert queue.counts().delayed == queue.length() == 1
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        [],
+        ["-", "-"],
+        ["a", "--once="],
+        ["a", "--once-for=1h"],
+        ["a", "--once", "m" * 257],
+        ["a", "--priority=1000"],
+    ],
+    ids=range(6),
+)
+def test_a_wrong_put_adds_nothing(client, words):
+    run("put", "/app/mail", *words, expect=2)
+    assert client.prefix("/app").count == 0

@@ -1,0 +1,104 @@
+"""Runs the handlers of a worker: in a pool of threads for a `Client`, and in tasks for an `AsyncClient`.
+
+May know: threads, tasks and a worker's jobs. Whatever a handler raises is the failure of its job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from inspect import isasyncgen, isawaitable, iscoroutine, isgenerator
+from queue import SimpleQueue
+from typing import Any
+
+from kvstore.client.signals import ends_program
+from kvstore.recipes.background_steps import Bell
+from kvstore.recipes.queue_worker_job import WorkerJob
+
+
+class Slots:
+    """A job's end is in the outbox before the job leaves `running`, so its slot is never free too early."""
+
+    def __init__(self, handle: Callable[[Any], object], wake: Bell) -> None:
+        self.running: dict[WorkerJob, object] = {}  # each with its thread or task, once that has begun
+        self._handle, self._wake = handle, wake
+
+    def start(self, job: WorkerJob) -> None:
+        self.running[job] = None
+        job._limit.start()
+
+    def close(self) -> None:
+        """No job is started any more."""
+
+    def _conclude(self, job: WorkerJob, failure: BaseException | None) -> None:
+        try:
+            job.conclude(failure)
+        finally:
+            del self.running[job]
+            self._wake.ring()
+
+
+class Threads(Slots):
+    """Its threads last, so a handler can keep a connection in each. They are daemons, unlike those of
+    ThreadPoolExecutor, so that a handler which hangs does not keep a stopped program alive."""
+
+    def __init__(self, handle: Callable[[Any], object], wake: Bell) -> None:
+        super().__init__(handle, wake)
+        self._jobs: SimpleQueue[WorkerJob | None] = SimpleQueue()
+        self._threads = 0
+
+    def start(self, job: WorkerJob) -> None:
+        if self._threads <= len(self.running):
+            threading.Thread(target=self._serve, name="assent-job", daemon=True).start()
+            self._threads += 1
+        super().start(job)
+        self._jobs.put(job)
+
+    def close(self) -> None:
+        for _ in range(self._threads):
+            self._jobs.put(None)
+
+    def _serve(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            self._run(job)
+            del job  # an idle thread would keep its value
+
+    def _run(self, job: WorkerJob) -> None:
+        self.running[job] = threading.current_thread()
+        try:
+            _check_finished(self._handle(job))
+        except BaseException as error:
+            self._conclude(job, error)
+        else:
+            self._conclude(job, None)
+
+
+class Tasks(Slots):
+    def start(self, job: WorkerJob) -> None:
+        super().start(job)
+        asyncio.create_task(self._run(job), name="assent-job", eager_start=True)  # noqa: RUF006 (see `running`)
+
+    async def _run(self, job: WorkerJob) -> None:
+        task = self.running[job] = asyncio.current_task()
+        assert task is not None
+        job._held.cancel = task.cancel
+        try:
+            result = self._handle(job)
+            _check_finished(await result if isawaitable(result) else result)
+        except GeneratorExit:  # its event loop is closed
+            raise
+        except BaseException as error:
+            self._conclude(job, error)
+            if ends_program(error):
+                raise
+        else:
+            self._conclude(job, None)
+
+
+def _check_finished(result: object) -> None:
+    """A lambda, or a missing `await`, can hide work that has not begun. Its job must not count as done."""
+    if result is not None and (iscoroutine(result) or isgenerator(result) or isasyncgen(result)):
+        if iscoroutine(result):
+            result.close()
+        raise TypeError(f"the handler returned a {type(result).__name__}, which nothing would run")
