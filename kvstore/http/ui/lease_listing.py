@@ -6,13 +6,11 @@ import asyncio
 import hashlib
 from bisect import bisect_right
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from kvstore.client import AsyncClient, BadRequest, PermissionDenied
-from kvstore.client.ops.call import read_call
-from kvstore.client.ops.kv import Consistency, read_kind
-from kvstore.client.results import decode_lease_list
-from kvstore.protocol.leases import page_body
+from kvstore.client.ops.kv import Consistency
+from kvstore.client.ops.leases import page_call
 
 MAX_KEYS: Final = 10_000  # that a lease can have
 AT_ONCE: Final = 1000  # leases that are asked for together; the client takes more requests than this
@@ -51,17 +49,12 @@ async def list_leases(
     client: AsyncClient, reading: Reading, limit: int, *, after: int = 0, flags: int = 0
 ) -> Page:
     """Asks only for the ids that are needed: with keys that have a TTL, there may be millions."""
-    call = read_call(page_body(after, limit, flags), _decode_page, read_kind(reading["consistency"]))
+    call = page_call(after, limit, flags, reading["consistency"])
     try:
-        page: Page = await client.lowlevel.ask(call, reading["timeout_seconds"])
+        return Page(*await client.lowlevel.ask(call, reading["timeout_seconds"]))
     except BadRequest:  # during an upgrade, from a node that knows no pages
         ids = (await client.leases(**reading)).ids
         return Page(ids[bisect_right(ids, after) :][:limit], len(ids))
-    return page
-
-
-def _decode_page(result: list[Any]) -> Page:
-    return Page(decode_lease_list(result).ids, result[3])
 
 
 async def read_leases(

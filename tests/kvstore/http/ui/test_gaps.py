@@ -79,7 +79,7 @@ def test_keys_with_a_ttl_hide_no_lock(world, site, monkeypatch):
 def test_leases_are_listed_by_a_node_that_knows_no_pages(world, site, monkeypatch):
     with world.root.lease(600) as first, world.root.lease(600) as second:
         paged = site.browser("boss").ok(f"leases?after={first.id}")
-        monkeypatch.setattr("kvstore.http.ui.lease_listing.page_body", lambda *_: page_body(0, 1, 64))
+        monkeypatch.setattr("kvstore.protocol.leases.page_body", lambda *_: page_body(0, 1, 64))
         whole = site.browser("boss").ok(f"leases?after={first.id}")
         assert whole["leases"][0]["id"] == paged["leases"][0]["id"] == str(second.id)
         assert whole["count"] == paged["count"] >= 2
