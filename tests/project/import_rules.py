@@ -105,7 +105,8 @@ TABLE = {
         PURE | {"msgpack", "sortedcontainers", "sys"},
     ),
     "kvstore/watch": Room(
-        ("kvstore.base.codes", "kvstore.protocol", "kvstore.store", "kvstore.watch", "raft")
+        ("kvstore.base.codes", "kvstore.protocol", "kvstore.store", "kvstore.watch", "raft"),
+        PURE | {"sortedcontainers"},
     ),
     "kvstore/state_machine": Room(
         (

@@ -11,7 +11,7 @@ import re
 from kvstore.base import codes
 from tests.kvstore.state_machine.plain_transaction import holds
 from tests.kvstore.state_machine.recipes.plain_places import CLAIM, ID, delayed_jobs, free_jobs, named
-from tests.kvstore.state_machine.recipes.plain_rates import PlainRate
+from tests.kvstore.state_machine.recipes.plain_rates import PlainRate, is_foreign
 
 OWN_LEASES = 0x10A55E47C39D1B
 IDLE_LEASES = range(OWN_LEASES - 2**20, OWN_LEASES)
@@ -103,17 +103,20 @@ class PlainRecipes:
     def _rate(self, key, limit, period, wait_ms, unused_ms, takes):
         now, lease = self._store.told_ms, self._lease(key)
         kept_ms = 1000 * self._store.leases[lease].ttl_seconds if lease in IDLE_LEASES else 0
-        if lease not in IDLE_LEASES and b"*" in (self._value(key) or b""):
-            kept_ms = 10**12
         try:
-            rate = PlainRate(self._value(key), limit, period)
+            rate = PlainRate(self._value(key), limit, period, self._store.version)
         except ValueError:
             raise Refusal(codes.BAD_REQUEST) from None
+        if lease not in IDLE_LEASES:
+            if rate.is_bounded and is_foreign(self._value(key), now, period):
+                raise Refusal(codes.BAD_REQUEST)
+            kept_ms = 10**12 * rate.has_high_limit
         changes = [unused_ms and rate.give_back(unused_ms, now), rate.pull_back(now)]
         turn = rate.earliest(now)
         if has_turn := takes and turn - now <= wait_ms:
             rate.add(turn, now, kept_ms)
         if has_turn or any(changes):
+            rate.bound(now, kept_ms)
             if lease in IDLE_LEASES or key not in self._records:
                 lease = self._idle_lease(max(kept_ms, turn - now + period))
             self._store.commit({key: (rate.value(), lease)})

@@ -53,6 +53,13 @@ class Story:
                 self._append(version_body(6, model.told_ms))
             self.rng.choices(kinds, weights)[0]()
 
+    def add_rates_of_version_7(self, length: int) -> None:
+        """They meet the values that version 6 has left, and those of counters and puts."""
+        self._append(version_body(7, self.model.told_ms))
+        kinds = self._draw_rate, self._draw_time, self._draw_tick, self._draw_add, self._draw_put
+        for kind in self.rng.choices(kinds, [6, 4, 1, 1, 1], k=length):
+            kind()
+
     def _append(self, body):
         self.log.append(body)
         self.results.append(self.model.apply(len(self.log), body))

@@ -58,6 +58,7 @@ def check_looks(machine, looks, *, may_refuse):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_random_log_has_the_results_of_a_plain_model(seed, model):
     story, machine = Story(seed, LENGTH, model), new_machine()
+    story.add_rates_of_version_7(LENGTH // 4)
     for index, (body, expected, state) in enumerate(zip(story.log, story.results, story.states), 1):
         result = msgpack.unpackb(applied(machine, [body])[0])
         assert (result[:1] if result[0] else result) == expected, f"entry {index}: {body}"
