@@ -3,6 +3,9 @@
 import { uptime } from "node:os";
 import type { CallOptions } from "./types.js";
 
+const SKEW_MS = 5;
+const UPTIME_MS = 100;
+
 const listeners = new WeakMap<AbortSignal, Set<() => void>>();
 
 export function ignore(): void {}
@@ -43,9 +46,24 @@ export function checkOnRead(signal: AbortSignal, check: () => void): AbortSignal
   return signal;
 }
 
-/** Returns a function that gives the milliseconds since now. On Linux, only the uptime counts a suspend. */
+let lastUptime = { bootMs: 0, awakeMs: -Infinity, wallMs: 0 };
+
+/**
+ * On Linux, only the uptime counts a suspend. Reading it costs more than a short job, so the last reading serves
+ * for a moment, unless the wall clock has jumped, as it does in a suspend.
+ */
+function sinceBootMs(): number {
+  if (process.platform !== "linux") return 0;
+  const [awakeMs, wallMs] = [performance.now(), Date.now()];
+  const passedMs = awakeMs - lastUptime.awakeMs;
+  if (passedMs < UPTIME_MS && Math.abs(wallMs - lastUptime.wallMs - passedMs) < SKEW_MS)
+    return lastUptime.bootMs + passedMs;
+  lastUptime = { bootMs: uptime() * 1000, awakeMs, wallMs };
+  return lastUptime.bootMs;
+}
+
+/** Returns a function that gives the milliseconds since now, those of a suspend included. */
 export function stopwatch(): () => number {
-  const sinceBootMs = () => (process.platform === "linux" ? uptime() * 1000 : 0);
   const [awakeMs, bootMs] = [performance.now(), sinceBootMs()];
   return () => Math.max(performance.now() - awakeMs, sinceBootMs() - bootMs);
 }

@@ -130,9 +130,11 @@ test("a blocked event loop loses the lock before any timer runs, and a waiter qu
 
 test("a lease renews itself, and a suspend ends it", { skip: process.platform !== "linux" }, async (t) => {
   const client = await clientOf(t, cluster);
-  const { uptime } = os;
+  const [{ uptime }, { now }] = [os, Date];
   let suspendedSeconds = 0;
+  // Linux adds a suspend to both clocks at once.
   os.uptime = () => uptime() + suspendedSeconds;
+  Date.now = () => now() + 1000 * suspendedSeconds;
   syncBuiltinESMExports();
   const lease = await client.lease(LONG);
   for (const _ of range(4)) {
