@@ -3,14 +3,14 @@
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 
 from fastapi import FastAPI
 from pydantic import BaseModel
 
-from assentd import AsyncClient, Client, Lock, Operation, Queue, Run, Schedule, Settings
+from assentd import AsyncClient, Client, Job, Lock, Operation, Queue, Run, Schedule, Settings
 
 log = logging.getLogger("shop")
 
@@ -45,18 +45,18 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
         schedule = Schedule(client, "/shop/jobs/report", settings.current.report_every)
         await schedule.start(report)
         stack.push_async_callback(schedule.stop, wait_seconds="10s")
-        for work in (lead, send_mail):
-            stack.push_async_callback(cancel, asyncio.create_task(repeat(work, shop)))
+        stack.push_async_callback(cancel, asyncio.create_task(keep_leading(shop)))
+        await stack.enter_async_context(shop.mails.work(send_mail, concurrency=8))
         yield
 
 
-async def repeat(work: Callable[[Shop], Awaitable[None]], shop: Shop) -> None:
-    """A task that ended with an exception would leave this replica without that work."""
+async def keep_leading(shop: Shop) -> None:
+    """A task that ended with an exception would never make this replica the leader again."""
     while True:
         try:
-            await work(shop)
+            await lead(shop)
         except Exception:
-            log.exception("%s has failed, and begins again", work.__name__)
+            log.exception("the leader's work has failed, and begins again")
             await asyncio.sleep(1)
 
 
@@ -75,7 +75,6 @@ async def lead(shop: Shop) -> None:
             await asyncio.sleep(1)
 
 
-async def send_mail(shop: Shop) -> None:
-    """The end of the block deletes the job. After an exception it is tried again."""
-    async with shop.mails.take() as job:
-        await shop.client.put(f"/shop/sent/{job.id}", job.value, ttl_seconds="1d")
+async def send_mail(job: Job[AsyncClient]) -> None:
+    """After an exception, the job is tried again."""
+    await job.done(Operation.put(f"/shop/sent/{job.id}", job.value, ttl_seconds="1d"))

@@ -1,14 +1,23 @@
-"""Jobs for any number of workers, who do 2 at a time and begin 5 a second, all together.
+"""Jobs for any number of workers, which do 2 at a time and begin 5 a second, all together.
 
 python examples/work_queue.py put TEXT...
 python examples/work_queue.py work
 """
 
 import os
+import signal
 import sys
 import time
+from contextlib import suppress
 
-from assentd import AssentError, Client, Queue, RateLimit, Semaphore
+from assentd import Client, Job, Queue, RateLimit, Semaphore
+
+
+def handle(job: Job[Client]) -> None:
+    with slots, rate:
+        print(f"{os.getpid()} does {job.value.decode()}", flush=True)
+        time.sleep(0.2)
+
 
 with Client() as client:
     jobs = Queue(client, "/queue/jobs", ttl_seconds=5)
@@ -19,13 +28,8 @@ with Client() as client:
             for text in texts:
                 jobs.put(text)
         case ["work"]:
-            while True:
-                try:
-                    with slots, jobs.take() as job, rate:
-                        print(f"{os.getpid()} does {job.value.decode()}", flush=True)
-                        time.sleep(0.2)
-                except AssentError as error:  # another worker does the job again
-                    print(f"{os.getpid()} begins anew: {error}", flush=True)
-                    time.sleep(1)
+            signal.signal(signal.SIGTERM, signal.default_int_handler)
+            with suppress(KeyboardInterrupt), jobs.work(handle) as worker:
+                worker.wait()
         case _:
             sys.exit(__doc__)

@@ -10,32 +10,59 @@ import threading
 from collections.abc import Callable
 from inspect import isasyncgen, isawaitable, iscoroutine, isgenerator
 from queue import SimpleQueue
-from typing import Any
+from typing import Any, Final
 
+from kvstore.client.logger import client_log
 from kvstore.client.signals import ends_program
+from kvstore.client.steps import Steps
 from kvstore.recipes.background_steps import Bell
 from kvstore.recipes.queue_worker_job import WorkerJob
+from kvstore.recipes.recipe_base import Deadline
+
+_OVERDUE_SECONDS: Final = 3.0  # after its time limit, for which a handler keeps its slot
 
 
 class Slots:
     """A job's end is in the outbox before the job leaves `running`, so its slot is never free too early."""
 
-    def __init__(self, handle: Callable[[Any], object], wake: Bell) -> None:
+    def __init__(self, handle: Callable[[Any], object], size: int, wake: Bell) -> None:
         self.running: dict[WorkerJob, object] = {}  # each with its thread or task, once that has begun
-        self._handle, self._wake = handle, wake
+        self._overdue: set[WorkerJob] = set()  # their handlers still run, without a slot. At most `size`
+        self._handle, self._size, self._wake = handle, size, wake
+        self._mutex = threading.Lock()  # guards the move from `running` to `_overdue`
+
+    @property
+    def free(self) -> int:
+        return self._size - len(self.running)
 
     def start(self, job: WorkerJob) -> None:
         self.running[job] = None
+        job.after_limit = self._take_slot
         job._limit.start()
 
     def close(self) -> None:
         """No job is started any more."""
 
+    def _take_slot(self, job: WorkerJob) -> Steps[None]:
+        """Handlers that hang would stop the worker for good."""
+        deadline = Deadline(job._client, _OVERDUE_SECONDS)
+        yield from self._wake.wait_until(lambda: job not in self.running, deadline.left)
+        with self._mutex:
+            if job not in self.running:
+                return
+            if is_freed := len(self._overdue) < self._size:
+                self._overdue.add(job)
+                del self.running[job]
+        client_log().error("event=job_hangs key=%r slot=%s", job.key, "freed" if is_freed else "blocked")
+        self._wake.ring()
+
     def _conclude(self, job: WorkerJob, failure: BaseException | None) -> None:
         try:
             job.conclude(failure)
         finally:
-            del self.running[job]
+            with self._mutex:
+                self.running.pop(job, None)
+                self._overdue.discard(job)
             self._wake.ring()
 
 
@@ -43,13 +70,13 @@ class Threads(Slots):
     """Its threads last, so a handler can keep a connection in each. They are daemons, unlike those of
     ThreadPoolExecutor, so that a handler which hangs does not keep a stopped program alive."""
 
-    def __init__(self, handle: Callable[[Any], object], wake: Bell) -> None:
-        super().__init__(handle, wake)
+    def __init__(self, handle: Callable[[Any], object], size: int, wake: Bell) -> None:
+        super().__init__(handle, size, wake)
         self._jobs: SimpleQueue[WorkerJob | None] = SimpleQueue()
         self._threads = 0
 
     def start(self, job: WorkerJob) -> None:
-        if self._threads <= len(self.running):
+        if self._threads <= len(self.running) + len(self._overdue):
             threading.Thread(target=self._serve, name="assent-job", daemon=True).start()
             self._threads += 1
         super().start(job)

@@ -68,11 +68,11 @@ class Worker(Recipe[AnyClient], OfOneProcess):
         super().__init__(queue._client, queue._name)
         if type(concurrency) is not int or not 1 <= concurrency <= MAX_CONCURRENCY:
             raise ValueError(wrong("concurrency", concurrency, f"a whole number from 1 to {MAX_CONCURRENCY}"))
-        client, self._queue, self._concurrency = self._client, queue, concurrency
+        client, self._queue = self._client, queue
         self._process_id = os.getpid()
         self._wake, self._placed, self._stopped = Bell(client), Bell(client), Bell(client)
         self._outbox = Outbox(client, self._wake)
-        self._slots: Slots = (Tasks if is_awaited(client) else Threads)(handle, self._wake)
+        self._slots: Slots = (Tasks if is_awaited(client) else Threads)(handle, concurrency, self._wake)
         self._lease: BaseLease | None = None
         self._claims: dict[tuple[bytes, int], SharedClaim] = {}  # of that lease, by job and token
         self._place: Claim | None = None  # in line, while no job is known to be free
@@ -222,8 +222,7 @@ class Worker(Recipe[AnyClient], OfOneProcess):
             yield from self._wake.wait_until(self._is_due, self._idle_seconds)
 
     def _wants_jobs(self) -> bool:
-        has_slot = len(self._slots.running) < self._concurrency
-        return has_slot and not self._is_stopping and time.monotonic() >= self._takes_at
+        return self._slots.free > 0 and not self._is_stopping and time.monotonic() >= self._takes_at
 
     def _has_business(self) -> bool:
         if self._outbox.claims or self._is_unsure:
@@ -241,7 +240,7 @@ class Worker(Recipe[AnyClient], OfOneProcess):
 
     def _exchange(self, lease: BaseLease) -> Steps[None]:
         """Sends the ends that have gathered, and fills the free slots."""
-        free = self._concurrency - len(self._slots.running) if lease.remaining() and self._wants_jobs() else 0
+        free = self._slots.free if lease.remaining() and self._wants_jobs() else 0
         waiting = self._outbox.claims[:]
         claims = waiting[: self._batch]
         count = max(0, min(free - (len(waiting) - len(claims)), recipes.MAX_BATCH))

@@ -96,6 +96,7 @@ class WorkerJob(Job[AnyClient]):
     """A job that a handler gets. The handler's end is the end of its block."""
 
     _held: SharedClaim
+    after_limit: Callable[[WorkerJob], Steps[None]]  # once its handler is started
 
     def conclude(self, failure: BaseException | None) -> None:
         """Ends the job after its handler, and does not wait for the cluster."""
@@ -112,6 +113,10 @@ class WorkerJob(Job[AnyClient]):
         if not (error or self.remaining()):
             error = "its time was over"
         claim.end(self._after_failure(error) if error else _DONE)
+
+    def _end_late(self) -> Steps[None]:
+        yield from super()._end_late()
+        yield from self.after_limit(self)
 
     @property
     def _is_of_parent(self) -> bool:

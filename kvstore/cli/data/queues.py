@@ -10,8 +10,8 @@ from collections.abc import Sequence
 import click
 
 from kvstore.cli import ListsByDefault, exit_codes, output
-from kvstore.cli.data.kv import key_bytes, read_standard_input
-from kvstore.cli.options import Invocation
+from kvstore.cli.data.kv import key_bytes
+from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import Duration
 from kvstore.errors import PermissionDenied
 from kvstore.protocol.recipes import MAX_PRIORITY

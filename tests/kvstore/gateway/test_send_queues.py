@@ -7,6 +7,7 @@ import json
 import pytest
 
 from kvstore import protocol
+from kvstore.base import codes
 from kvstore.gateway.send_queues import FLOOR_BYTES, LAST_BYTES
 from kvstore.process.headroom import NODE_FLOOR_BYTES
 from kvstore.protocol import Results, channels
@@ -112,3 +113,22 @@ def test_large_binary_answers_that_were_read_leave_room_for_json_on_their_connec
     desk.cluster.client(desk.leader).call(protocol.WRITE, [protocol.put_body(0, 0, 0, b"k", b"v" * 5000)])
     desk.way = "json"
     assert desk.served(10) == 10
+
+
+def test_a_large_job_waits_for_memory_and_another_large_answer_of_a_write_does_not():
+    cluster, job = MemoryCluster(1), bytes(300_000)
+    client = cluster.client(leader := cluster.leader())
+    sources = cluster.systems[leader]._by_name["gateway"].actor._overview.sources
+
+    def reply_to(operation, *arguments, has_memory=True):
+        sources.has_memory_for = lambda *_: has_memory
+        client.ask(protocol.WRITE, [protocol.write_body(operation, 0, 0, 0, *arguments)])
+        cluster.run(0.2)
+        [reply] = client.replies()
+        return reply
+
+    reply_to(codes.LEASE_GRANT, 60, 7)
+    reply_to(codes.ENQUEUE, b"/q", 0, 0, b"", 0, job)
+    assert reply_to(codes.TAKE, b"/q", 7, 0, has_memory=False).code == protocol.OUTCOME_UNKNOWN
+    assert job in bytes(reply_to(codes.TAKE, b"/q", 7, 0).blob)
+    assert job in bytes(reply_to(codes.DELETE, b"/q/", b"/q0", codes.PREV_KV, has_memory=False).blob)

@@ -13,7 +13,7 @@ from kvstore.base import codes
 from kvstore.client import Client, Operation
 from kvstore.errors import ClientClosed, QuotaExceeded, TooLarge
 from kvstore.protocol.recipes import encode_ends
-from kvstore.recipes import Queue, QueueCounts, queue_worker
+from kvstore.recipes import Queue, QueueCounts, queue_slots, queue_worker
 from kvstore.state_machine.recipes import jobs
 from tests.harness.waiting import wait_for
 from tests.kvstore.client.fake_server import Plan
@@ -208,6 +208,17 @@ def test_a_job_that_takes_too_long_has_failed(desk, client):
     counts_become(client, 0, 0, 0, 1)
 
 
+def test_as_many_threads_as_there_are_slots_may_hang_beside_them(client, monkeypatch, caplog):
+    monkeypatch.setattr(queue_slots, "_OVERDUE_SECONDS", 0.01)
+    queue, may_end = Queue(client, "/q", max_seconds=0.01, max_attempts=1), threading.Event()
+    queue.put("a", "b", "c")
+    with queue.work(lambda job: job.value == b"c" or may_end.wait()):
+        wait_for(lambda: "slot=blocked" in caplog.text)
+        assert queue.counts() == QueueCounts(1, 0, 0, 2)
+        may_end.set()
+        wait_for(lambda: not queue.length())
+
+
 def test_a_job_whose_workers_have_died_is_buried_without_a_slot(desk, client):
     Queue(client, "/q").put("deadly", "good")
     Queue(client, "/q").take().give_back()
@@ -271,6 +282,16 @@ def test_jobs_that_stop_interrupts_keep_their_attempts(desk, client):
         worker.stop()
         assert job.lost.is_set() and job.attempt == 1
         assert Queue(client, "/q").counts() == QueueCounts(1, 0, 0, 0)
+
+
+def test_a_handler_that_returns_because_it_is_interrupted_has_not_done_its_job(client):
+    queue, has_begun = Queue(client, "/q"), threading.Event()
+    queue.put("long")
+    with queue.work(lambda job: has_begun.set() or job.lost.wait()) as worker:
+        wait_for(has_begun.is_set)
+        worker.stop(wait_seconds=0)
+    with queue.take(wait_seconds=0) as job:
+        assert job.attempt == 1
 
 
 def test_a_handler_can_stop_its_worker(either, client):

@@ -130,8 +130,8 @@ def test_a_session_remembers_no_job_and_a_retry_claims_no_other(command):
     assert log.machine.sessions.size_bytes() < 500 and LARGE in body_of(first)
     assert log.send(command(lease), header) == first
     assert log.ask(protocol.remembered_body(*header[:2], b"", command_checksum(body))) == first
-    log.do(finish(lease))
-    assert len(body_of(log.send(command(lease), header))) < 30 and len(log.contents()) == 1
+    log.do(finish(lease, how=BACK))
+    assert len(body_of(log.send(command(lease), header))) < 30 and not log.time_to_live(lease)[3]
 
 
 def test_the_gateway_knows_a_work_without_decoding_it():
