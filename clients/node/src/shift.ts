@@ -21,6 +21,7 @@ export interface Slots<Bytes extends boolean> {
   /** Aborts when the worker waits no longer for the cluster. */
   readonly leaving: AbortSignal;
   begin(attempt: Attempt<Bytes>, position: Position): void;
+  bury(attempt: Attempt<Bytes>): void;
   /** Takes an error of a request. Returns whether a retry can mend it, and otherwise stops the worker. */
   goesOnAfter(error: unknown): boolean;
 }
@@ -144,7 +145,7 @@ export class Shift<Bytes extends boolean> extends Claimant<Bytes> {
     // Not the whole answer, which would keep the values of all its jobs in memory.
     if (job.attempt <= this.rules.maxAttempts)
       slots.begin(attempt, { cluster: position.cluster, revision: position.revision });
-    else attempt.bury();
+    else slots.bury(attempt);
   }
 
   #end(claim: Claim, request: Request): Promise<unknown> {

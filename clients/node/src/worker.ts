@@ -97,6 +97,11 @@ export class QueueWorker<Bytes extends boolean> implements Worker, Slots<Bytes> 
     );
   }
 
+  bury(attempt: Attempt<Bytes>): void {
+    attempt.bury();
+    attempt.ended.then(() => this.#warn(attempt, "is dead, because its last attempt has had no outcome"), ignore);
+  }
+
   goesOnAfter(error: unknown): boolean {
     if (hasCode(error, ...PASSING)) return true;
     if (this.#error || hasCode(error, "closed")) return false;

@@ -149,6 +149,7 @@ for (const [how, lose] of Object.entries({
     };
     await using _ = client.work(name, handle, { ...LONG, maxAttempts: 1 });
     assert.match(await client.take(`${name}/dead`, ({ lastError }) => lastError), /its last worker died/);
+    await warned(new RegExp(`${how}' is dead`));
     await until(() => isEmpty(client, name));
     assert.deepEqual(seen, ["job_lost", undefined]);
   });
