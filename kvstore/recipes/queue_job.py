@@ -114,7 +114,7 @@ class Job(Held[AnyClient]):
         """
         try:
             text = error_text(error) if isinstance(error, BaseException) else str(error)
-            yield from self._finish(self._after_failure(text, is_final=is_final))
+            yield from self._end_with(self._after_failure(text, is_final=is_final))
             self._is_over = True
         finally:
             yield from self._end_claim()
@@ -147,7 +147,7 @@ class Job(Held[AnyClient]):
             raise NotHeld(self._held.key)
         self._is_over = True
 
-    def _finish(
+    def _end_with(
         self, outcome: Outcome, seconds: float | None = None, *, is_late: bool = False
     ) -> Steps[None]:
         """The timer of a late job acts beside the worker. Whichever comes first ends the claim."""
@@ -162,7 +162,7 @@ class Job(Held[AnyClient]):
         error = f"ended at its limit of {self._limit.seconds:g} s"
         try:
             with suppress(AssentError):  # the job is free when the claim has expired
-                yield from self._finish(self._after_failure(error), is_late=True)
+                yield from self._end_with(self._after_failure(error), is_late=True)
         finally:
             self._lose(error)
 
@@ -186,7 +186,7 @@ class Job(Held[AnyClient]):
     def _end_quietly(self, outcome: Outcome, seconds: float | None = None) -> Steps[None]:
         """The exception of the body is the one that the program has to see."""
         try:
-            yield from self._finish(outcome, seconds)
+            yield from self._end_with(outcome, seconds)
             self._is_over = True
         except AssentError as error:
             client_log().warning("event=job_not_delayed key=%r error=%r", self.key, error)

@@ -64,11 +64,11 @@ _UNSEEN: Final = Outcome(recipes.UNSEEN)
 class Worker(Recipe[AnyClient], OfOneProcess):
     """Runs the handler of `Queue.work()` until stop(), or the end of its `with` block."""
 
-    def __init__(self, queue: Queue[AnyClient], handle: Callable[[Any], object], concurrency: int) -> None:
-        super().__init__(queue._client, queue._name)
+    def __init__(self, recipe: Queue[AnyClient], handle: Callable[[Any], object], concurrency: int) -> None:
+        super().__init__(recipe._client, recipe._name)
         if type(concurrency) is not int or not 1 <= concurrency <= MAX_CONCURRENCY:
             raise ValueError(wrong("concurrency", concurrency, f"a whole number from 1 to {MAX_CONCURRENCY}"))
-        client, self._queue = self._client, queue
+        client, self._queue = self._client, recipe
         self._process_id = os.getpid()
         self._wake, self._placed, self._stopped = Bell(client), Bell(client), Bell(client)
         self._outbox = Outbox(client, self._wake)

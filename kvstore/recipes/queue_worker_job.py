@@ -139,7 +139,8 @@ class WorkerJob(Job[AnyClient]):
         claim = self._held
         if not claim.begin_end():
             return False
-        arguments = self._queue._name, claim.lease.id, claim.job_id, claim.token, 0, encoded
+        recipe = self._queue
+        arguments = recipe._name, claim.lease.id, claim.job_id, claim.token, 0, encoded
         try:
             make_call = partial(recipe_call, DONE_WITH, *arguments)
             result = yield from decided(make_call, seconds, version=recipes.WORKERS_VERSION)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from kvstore.base.codes import OK
@@ -28,14 +29,21 @@ class Committer:
         self._budget.charge_transaction(len(value), 1, 1)
 
     def commit(
-        self,
-        *operations: list[Any],
-        compares: list[list[Any]] | None = None,
-        why_no_room: WhyNoRoom = why_no_room_for_all,
+        self, *operations: list[Any], compares: list[list[Any]] | None = None, has_ttl: bool = False
     ) -> bytes:
-        """Raises Refused, and then nothing is changed. No key may be put twice, or both put and deleted."""
+        """Raises Refused, and then nothing is changed. No key may be put twice, or both put and deleted.
+
+        `has_ttl`: an empty key with a TTL has the shape of a claim, but no quota exempts it.
+        """
+        judge = partial(why_no_room_for_all, may_exempt=False) if has_ttl else why_no_room_for_all
+        return self._run(Transaction(compares or [], [*operations], [], True), judge)
+
+    def commit_beyond_quotas(self, *operations: list[Any]) -> None:
+        self._run(Transaction([], [*operations], [], True), lambda *_: None)
+
+    def _run(self, transaction: Transaction, judge: WhyNoRoom) -> bytes:
         writing = Writing(self.state.store, self.leases)
-        result = writing.run(Transaction(compares or [], [*operations], [], True), why_no_room)
+        result = writing.run(transaction, judge)
         changed = len(writing.puts) + len(writing.removed)
         self._budget.charge_transaction(writing.touched_bytes, writing.looked_at, changed)
         if result[1] != OK:  # the code follows the array's head

@@ -127,15 +127,6 @@ def why_no_room_for_all(
     return None
 
 
-def why_no_room_for_expiring(store: Store, puts: Puts, removed: Collection[KeyValue]) -> bytes | None:
-    """An empty key with a TTL has the shape of an exempt key, but is data."""
-    return why_no_room_for_all(store, puts, removed, may_exempt=False)
-
-
-def always_room(*_: object) -> None:
-    """Judges a transaction that no quota refuses."""
-
-
 def _refusal(quota: Quota, more_bytes: int, more_keys: int) -> bytes | None:
     if quota.lacks_bytes(more_bytes):
         figures = f"{quota.size_bytes} of {quota.max_bytes} bytes, and has no room for {more_bytes} more"

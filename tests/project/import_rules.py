@@ -219,6 +219,20 @@ TABLE = {
     "kvstore/recipes/cache.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
     ),
+    "kvstore/recipes/queue_slots.py": Room(
+        ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "inspect", "queue", "threading"}
+    ),
+    # A forked child has no worker.
+    "kvstore/recipes/queue_worker.py": Room(
+        (
+            "kvstore.errors",
+            "kvstore.client",
+            "kvstore.recipes",
+            "kvstore.protocol.recipes",
+            "kvstore.base.codes",
+        ),
+        PURE | {"os", "time"},
+    ),
     # A forked child has lines of its own.
     "kvstore/recipes/local_line.py": Room(
         ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "os", "threading"}

@@ -23,7 +23,6 @@ from kvstore.protocol.recipes import (
     time_digits,
 )
 from kvstore.protocol.unpacking import Refused, error_result
-from kvstore.state_machine.quotas import always_room
 from kvstore.state_machine.recipes.jobs import FreeJobs, claims_of, delayed_jobs
 from kvstore.state_machine.recipes.values import foreign_value, number_of
 from kvstore.state_machine.recipes.writer import Operations, Writer, delete, put
@@ -45,6 +44,7 @@ class Queues(Writer):
 
     def __init__(self, committer: Committer) -> None:
         super().__init__(committer)
+        self._commit_beyond_quotas = committer.commit_beyond_quotas
         self.free_jobs = FreeJobs()
 
     def enqueue(
@@ -98,7 +98,7 @@ class Queues(Writer):
     def step(self, *operations: list[Any]) -> None:
         """Commits a worker's step."""
         if self._state.cluster_version >= WORKERS_VERSION:
-            self._commit(*operations, why_no_room=always_room)
+            self._commit_beyond_quotas(*operations)
         else:
             self._commit(*operations)
 

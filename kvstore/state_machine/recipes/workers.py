@@ -13,11 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.base.codes import BAD_REQUEST, PUT, PUT_TTL
 from kvstore.protocol import recipes
-from kvstore.protocol.fields import CREATE_REVISION, KEY, KIND, VALUE
+from kvstore.protocol.fields import CREATE_REVISION, KEY, VALUE
 from kvstore.protocol.recipes import CLAIM, End, QueueNames, is_job_id
 from kvstore.protocol.transaction_encoding import has_duplicate_key
 from kvstore.protocol.unpacking import Refused, error_result
-from kvstore.state_machine.quotas import why_no_room_for_all, why_no_room_for_expiring
 from kvstore.state_machine.recipes.jobs import claims_of
 from kvstore.state_machine.recipes.queues import MOVED_BYTES, Queues
 from kvstore.state_machine.recipes.writer import Operations, Writer, delete, put
@@ -45,7 +44,7 @@ class Workers(Writer):
         state = recipes.AGAIN
         if len(ended) == len(ends):  # or the slots that `count` relies on are not free yet
             moves, first_moved = queues.moves(names) if count else ([], b"")
-            values = {each[1]: each[2] for each in moves if each[KIND] == PUT}
+            values = {key: value for kind, key, value, *_ in moves if kind == PUT}
             if any(store.get(job) or store.get(job + CLAIM) for job in values):
                 changes, ended = [], []  # an import has doubled a job, whose keys the ends might change, too
             elif moves and changes and _put_bytes(changes + moves) > BATCH_BYTES:
@@ -135,7 +134,7 @@ class Workers(Writer):
                     changes.append([kind, key, *arguments])
             if has_duplicate_key(changes):  # the decoder has compared the writes with each other
                 raise Refused(OWN_KEY)
-            self._commit(*changes, why_no_room=why_no_room_for_expiring if granted else why_no_room_for_all)
+            self._commit(*changes, has_ttl=bool(granted))
         finally:
             for each in granted:
                 self._queues.end_lease(each)

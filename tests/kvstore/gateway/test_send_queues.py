@@ -116,7 +116,7 @@ def test_large_binary_answers_that_were_read_leave_room_for_json_on_their_connec
 
 
 def test_a_large_job_waits_for_memory_and_another_large_answer_of_a_write_does_not():
-    cluster, job = MemoryCluster(1), bytes(300_000)
+    cluster, job = MemoryCluster(1, records_history=True), bytes(300_000)
     client = cluster.client(leader := cluster.leader())
     sources = cluster.systems[leader]._by_name["gateway"].actor._overview.sources
 
