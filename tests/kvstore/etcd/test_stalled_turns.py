@@ -24,15 +24,21 @@ CALLS = {
 def test_after_a_stall_only_a_living_lease_gets_its_turn(monkeypatch, call, is_free, late, is_alive):
     async def scenario(proxy: CalledProxy) -> None:
         client, now, has_turn, has_looked = proxy.proxy.client, 0.0, False, asyncio.Event()
-        who_is_ahead, confirm = contender.Contender._who_is_ahead, proxy.proxy.logins.confirm
+        check_own, ask = contender.Contender._check_own, contender.Contender._ask
+        confirm = proxy.proxy.logins.confirm
 
-        def looked(place, before):
+        def asked(place, seconds):
+            has_looked.set()
+            return ask(place, seconds)
+
+        def looked(place, seen):
+            """Only a contender that has its turn looks at its key."""
             nonlocal now, has_turn
             has_looked.set()
-            has_turn = not before
-            if has_turn and late == "look":
+            has_turn = True
+            if late == "look":
                 now += 12  # each time, so a proxy that waits for a fresh answer never grants
-            return who_is_ahead(place, before)
+            check_own(place, seen)
 
         async def confirmed(caller):
             nonlocal now, has_turn
@@ -45,7 +51,8 @@ def test_after_a_stall_only_a_living_lease_gets_its_turn(monkeypatch, call, is_f
 
         for module in lock, contender:
             monkeypatch.setattr(module, "monotonic", lambda: now, raising=False)
-        monkeypatch.setattr(contender.Contender, "_who_is_ahead", looked)
+        monkeypatch.setattr(contender.Contender, "_check_own", looked)
+        monkeypatch.setattr(contender.Contender, "_ask", asked)
         monkeypatch.setattr(proxy.proxy.logins, "confirm", confirmed)
         for lease in 1, 2:
             await client.grant_lease(600, id=lease)

@@ -352,3 +352,33 @@ def test_a_late_cleanup_does_not_free_a_lock_that_was_free_at_both_calls(path, k
         assert await proxy.proxy.client.get("L/b")
 
     with_leases(scenario)
+
+
+def test_a_contender_joins_and_gets_its_turn_without_a_sort_of_the_line(monkeypatch) -> None:
+    sorts, last_before = [], contender.Contender._last_before
+
+    def sorting(place, spans):
+        sorts.extend(spans)
+        return last_before(place, spans)
+
+    async def scenario(proxy: CalledProxy) -> None:
+        first = await proxy.call(LOCK, LockRequest(name=b"L", lease=11))
+        second = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"L", lease=12)))
+        await line_of(proxy, 2)
+        await proxy.call(UNLOCK, UnlockRequest(key=first.key))
+        assert (await second).key == b"L/c" and not sorts
+
+    monkeypatch.setattr(contender.Contender, "_last_before", sorting)
+    with_leases(scenario)
+
+
+def test_a_lock_without_a_name_has_one_holder_at_a_time() -> None:
+    async def scenario(proxy: CalledProxy) -> None:
+        first = await proxy.call(LOCK, LockRequest(name=b"", lease=11))
+        second = asyncio.ensure_future(proxy.call(LOCK, LockRequest(name=b"", lease=12)))
+        while not await proxy.proxy.client.get("/c"):
+            await asyncio.sleep(0.005)
+        unlocked = await proxy.call(UNLOCK, UnlockRequest(key=first.key))
+        assert (await second).header.revision >= unlocked.header.revision
+
+    with_leases(scenario)
