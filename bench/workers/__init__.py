@@ -1,0 +1,1 @@
+"""The benchmark of queue workers. `__main__.py` has its method."""
