@@ -36,6 +36,7 @@ jobs:
           - make campaign NAME=chaos MINUTES=20 CLUSTER=1
           - make campaign NAME=zeromq
           - make campaign NAME=endurance
+          - make campaign NAME=workday
           - make campaign NAME=disasters
           - make campaign NAME=s3
           - make campaign NAME=greed

@@ -79,6 +79,11 @@ campaign-windows: $(VENV)/.test
 campaign-memory: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.memory --minutes $(or $(MINUTES),15) --seed $(FIRST)
 
+## [JOBS=300000] The workers of the guides do a day's jobs, without any fault: no error, election or long
+## turn; about ten minutes; needs npm
+campaign-workday: $(VENV)/.test
+	$(BIN)/python -m tests.campaigns.workday $(if $(JOBS),--jobs $(JOBS))
+
 ## [SEEDS=100] [FIRST=1] A drawn class of the library goes through edits, stops, crashes and rollbacks
 campaign-releases: $(VENV)/.test
 	ASSENT_FIRST_SEED=$(FIRST) ASSENT_RELEASE_SEEDS=$(SEEDS) $(BIN)/python -m pytest -q \

@@ -28,7 +28,7 @@ NEEDS = {
     "micromamba": "s3 kubernetes move chart engines guest celery windows",
     "cc": "model servers",
     "spin": "model",
-    "npm": "zeromq balancer windows",
+    "npm": "zeromq balancer windows workday",
     "haproxy": "balancer",
     "openssl": "endurance",
     "patroni": "patroni",
