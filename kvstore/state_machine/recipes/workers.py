@@ -87,7 +87,7 @@ class Workers(Writer):
         """Returns the first of the jobs that are free, or are being moved with these values."""
         store, left_bytes = self._state.store, BATCH_BYTES
         jobs: list[bytes] = []
-        free = self._queues.free_jobs.of(store, names)
+        free = self._queues.free_jobs.within_reach(store, names)
         try:
             for job in islice(merge(free, sorted(moved)) if moved else free, count):
                 left_bytes -= _KEYS * len(job) + len(

@@ -23,7 +23,7 @@ from tests.kvstore.state_machine.recipes.plain_recipes import (
     TAKEN,
     UNSEEN,
 )
-from tests.kvstore.state_machine.recipes.recipe_log import RecipeLog, enqueue, finish, take
+from tests.kvstore.state_machine.recipes.recipe_log import RecipeLog, enqueue, finish, take, work
 from tests.kvstore.state_machine.transaction_log import put, written
 
 SMALL, LARGE = bytes(256), bytes(257)
@@ -268,6 +268,17 @@ def test_no_job_is_put_whose_keys_would_be_too_long_for_a_worker():
         log.do(take(lease, queue))
         log.do(take(lease, queue))
         assert log.do(finish(lease, 0, how, 1, name=queue)) == [True]
+
+
+@pytest.mark.parametrize("has_bookmark", [False, True])
+def test_a_batch_ends_at_the_same_job_with_and_without_a_bookmark(has_bookmark, monkeypatch):
+    monkeypatch.setattr(jobs, "MAX_PASSED_KEYS", 42)
+    log = behind_claimed_jobs(20)
+    log.do(enqueue(*[b"v"] * 8))
+    assert taken(log)
+    if not has_bookmark:
+        log.machine._recipes.queues.free_jobs._bookmarks.clear()
+    assert len(log.do(work(log.lease(), 8))[3]) == 1
 
 
 def test_a_take_behind_too_many_keys_is_refused_also_by_a_node_with_a_bookmark(monkeypatch):
