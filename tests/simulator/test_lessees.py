@@ -34,7 +34,7 @@ def expiry_at_a_moment_that_the_keeper_makes_up(patch: pytest.MonkeyPatch) -> No
 
 
 def leases_that_nobody_ends(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Leases, "ended", lambda leases, time_ms: [])
+    patch.setattr(Leases, "ended", lambda *_: [])
 
 
 def leaders_that_stop_counting_between_two_ticks(patch: pytest.MonkeyPatch) -> None:
