@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable
+from functools import partial
+from itertools import batched
 from typing import Any, NamedTuple
 
 import msgpack
@@ -19,6 +21,7 @@ from kvstore.base.codes import (
     ADD_USER,
     CHANGE_USER,
     CLOCK_STEPPED,
+    DONE_WITH,
     GRANT,
     INTERNAL_BYTE,
     KEEP_HISTORY,
@@ -31,18 +34,25 @@ from kvstore.base.codes import (
     RAISE_RESTORED,
     RAISE_VERSION,
     RECIPES,
+    SET_QUOTA,
     SWITCH_RULES,
+    TAG_BYTES,
     TELL_TIME,
     UPGRADE_NEEDED,
     USER_EXISTS,
     USER_NOT_FOUND,
+    USER_TAG,
     WITH_MESSAGE,
+    WORK,
 )
+from tests.kvstore.state_machine.plain_quotas import has_room, is_in_tree
 from tests.kvstore.state_machine.plain_transaction import holds, is_in
-from tests.kvstore.state_machine.recipes.plain_recipes import PlainRecipes, owns_lease
+from tests.kvstore.state_machine.recipes.plain_queues import PlainQueues
+from tests.kvstore.state_machine.recipes.plain_recipes import PlainRecipes, Refusal, owns_lease
 
 Record = list[Any]  # [key, value, create_revision, mod_revision, version, lease], as on the wire
 Chosen = tuple[bool, list[list[Any]]]  # whether its compares hold, and the operations of that branch
+Changes = dict[bytes, tuple[bytes, int] | None]  # by key: the value and lease, or None for a delete
 LATEST_FIRST = 3, 1, 0, 0, 0, 0  # the selection of a range: by create_revision, descending, without bounds
 
 
@@ -71,8 +81,18 @@ class Guest:
         self.number = self.key_number = 0  # 0: not added yet
         self.granted_at = 0  # the index since which it has its right; 0: it has none
         self.last_readable = 0  # the revision at which it last lost its right
+        self._tree = b""  # of its right
 
-    def change(self, index: int, revision: int, action: int) -> list[Any]:
+    def may(self, operation: int, arguments: list[Any]) -> bool:
+        """It writes only by recipes, in runs where its right is to read and write a tree. Its leases and
+        sessions are its own, and need no right."""
+        if operation not in RECIPES:
+            return True
+        writes = arguments[-1] if operation == DONE_WITH else []
+        keys = [arguments[0], *(write[1] for write in writes)]
+        return bool(self.granted_at) and all(is_in_tree(key, self._tree) for key in keys)
+
+    def change(self, index: int, revision: int, action: int, _: bytes, *right: Any) -> list[Any]:
         if action == ADD_USER:
             self.number = self.number or index
             return [protocol.OK, revision, index, 1] if self.number == index else [USER_EXISTS]
@@ -83,7 +103,7 @@ class Guest:
             return [protocol.OK, revision, self.key_number, int(self.key_number == index)]
         is_new = (action == GRANT) != bool(self.granted_at)
         if is_new and action == GRANT:
-            self.granted_at = index
+            self.granted_at, self._tree = index, right[2]
         elif is_new:
             self.granted_at, self.last_readable = 0, revision
         return [protocol.OK, revision, self.number, int(is_new)]
@@ -100,8 +120,8 @@ class StoreModel:
         self.changes: list[tuple[int, bytes, Record | None]] = []  # the same, in one list
         self.records: dict[bytes, Record] = {}  # those that exist now
         self.max_sessions = 0  # 0: no bound that anybody would reach
-        # The results by sequence, of which none is ever forgotten; who was used last comes last.
-        self._sessions: dict[int, dict[int, list[Any]]] = {}
+        # The answers to retries by sequence, of which none is ever forgotten; who was used last comes last.
+        self._sessions: dict[int, dict[int, Callable[[], list[Any]]]] = {}
         self._floors: dict[int, int] = {}
         self._nonces: dict[bytes, list[Any]] = {}
         self.guest = Guest()
@@ -112,7 +132,9 @@ class StoreModel:
         self.version = 0  # of the last RAISE_VERSION that raised it
         self.told_ms = 0  # the date that a leader has told last
         self.steps_back = 0  # how often that was earlier than the one before
-        self.recipes = PlainRecipes(self)
+        self.recipes, self.queues = PlainRecipes(self), PlainQueues(self)
+        self._recipe_commands = self.recipes.commands | self.queues.commands
+        self.quotas: dict[bytes, tuple[int, int]] = {}  # by path: the most bytes and keys
         self._outlived: list[int] = []  # the leases that their puts with a TTL have lost in this command
         self.kept_from: dict[bytes, int] = {}  # by path: the revision at which it began to be kept
         self.index = 0  # of the command that is being applied
@@ -138,7 +160,7 @@ class StoreModel:
     def apply(self, index: int, body: bytes) -> list[Any]:
         """The result that every node must give for this entry."""
         self.index = index
-        if body[:1] == INTERNAL_BYTE:
+        if is_internal(body):
             self._note_time(*msgpack.unpackb(body[1:]))
         result = self._apply(index, body)
         while self._outlived:
@@ -156,7 +178,7 @@ class StoreModel:
     def _apply(self, index: int, body: bytes) -> list[Any]:
         if self.awaits_bump:
             return self._raise(body)
-        if body[:1] == INTERNAL_BYTE:
+        if is_internal(body):
             operation, *arguments = msgpack.unpackb(body[1:])
             self.has_new_rules |= operation in (SWITCH_RULES, RAISE_VERSION)
             self._has_version_4 |= operation == RAISE_VERSION
@@ -166,17 +188,26 @@ class StoreModel:
                 return [UPGRADE_NEEDED]
             execute = {LEASE_TICK: self._tick, LEASE_EXPIRE: self._expire}.get(operation)
             return [protocol.OK, self.revision] if execute is None else execute(*arguments)
-        session, sequence, floor, operation, *arguments = msgpack.unpackb(body)
+        return self._apply_write(index, *msgpack.unpackb(untagged(body)), is_guest=body != untagged(body))
+
+    def _apply_write(
+        self, index: int, session: int, sequence: int, floor: int, operation: int, *rest: Any, is_guest: bool
+    ) -> list[Any]:
+        arguments = [*rest]
         if operation in (KEEP_HISTORY, WITH_MESSAGE) and not self.has_new_rules:
             return [UPGRADE_NEEDED]
         if operation == WITH_MESSAGE:
             _, operation, *arguments = arguments
-        if operation in RECIPES and self.version < 6:
+        if operation in RECIPES and self.version < (7 if operation in (WORK, DONE_WITH) else 6):
             return [UPGRADE_NEEDED]
+        if operation in (PUT_TTL, DONE_WITH):
+            arguments[-1] = _items(arguments[-1])
+        elif operation == WORK:
+            arguments[-1] = [*batched(msgpack.unpackb(arguments[-1]), 5, strict=True)]
         if operation == protocol.OPEN_SESSION:
             return self._open(index + self._id_offset, arguments[0])
         if session == 0:
-            return self._execute(operation, arguments)
+            return self._attempt(operation, arguments, is_guest=is_guest)
         if session not in self._sessions:
             return [protocol.SESSION_EXPIRED]
         if operation == protocol.CLOSE_SESSION:
@@ -185,20 +216,30 @@ class StoreModel:
         results = self._use(session)
         if sequence in results and sequence >= self._floors[session]:
             self.repeats += 1
-            return results[sequence]
+            return results[sequence]()
         if sequence < self._floors[session]:
             self.repeats += 1
             return [protocol.SEQUENCE_FORGOTTEN]
         self._floors[session] = max(self._floors[session], floor)
-        result = results[sequence] = self._execute(operation, arguments)
+        result = self._attempt(operation, arguments, is_guest=is_guest)
+        retry = partial(self.queues.repeated, operation, arguments, result)
+        results[sequence] = retry if self.version >= 7 else result.copy
         return result
+
+    def _attempt(self, operation: int, arguments: list[Any], *, is_guest: bool) -> list[Any]:
+        if is_guest and not self.guest.may(operation, arguments):
+            return [protocol.PERMISSION_DENIED]
+        try:
+            return self._execute(operation, arguments)
+        except Refusal as refusal:
+            return [*refusal.args]
 
     def await_bump(self) -> None:
         """This state is the first of a restored cluster."""
         self.awaits_bump, self.compact_revision = True, self.revision
 
     def _raise(self, body: bytes) -> list[Any]:
-        operation, *arguments = msgpack.unpackb(body[1:]) if body[:1] == INTERNAL_BYTE else [None]
+        operation, *arguments = msgpack.unpackb(body[1:]) if is_internal(body) else [None]
         if operation != RAISE_RESTORED:
             return [protocol.NO_LEADER]
         self.awaits_bump = False
@@ -235,7 +276,7 @@ class StoreModel:
         del self._sessions[session]
         self._nonces = {name: opened for name, opened in self._nonces.items() if opened[2] != session}
 
-    def _use(self, session: int) -> dict[int, list[Any]]:
+    def _use(self, session: int) -> dict[int, Callable[[], list[Any]]]:
         results = self._sessions[session] = self._sessions.pop(session)
         return results
 
@@ -244,10 +285,11 @@ class StoreModel:
             return self._put(*arguments)
         if operation == protocol.TXN:
             return self._transact(arguments)
-        if operation == PUT_TTL:
-            arguments = [*arguments[:-1], _items(arguments[-1])]
         if operation in RECIPES:
-            return self.recipes.execute(operation, arguments)
+            fields = self._recipe_commands[operation](*arguments)
+            return [protocol.OK, self.revision, *fields]
+        if operation == SET_QUOTA:
+            return self._set_quota(*arguments)
         if operation == protocol.COMPACT:
             return self._compact(*arguments)
         if operation == KEEP_HISTORY:
@@ -255,7 +297,7 @@ class StoreModel:
             self.kept_from.setdefault(arguments[0], self.revision)
             return [protocol.OK, self.revision, int(was_kept)]
         if operation == CHANGE_USER:
-            return self.guest.change(self.index, self.revision, arguments[0])
+            return self.guest.change(self.index, self.revision, *arguments)
         if operation == LEASE_GRANT:
             return self._grant(*arguments)
         if operation == LEASE_REVOKE:
@@ -265,19 +307,37 @@ class StoreModel:
         assert operation == protocol.DELETE, f"the model knows no operation {operation}"
         return self._delete(*arguments)
 
-    def _put(self, key: bytes, value: bytes, lease: int, flags: int) -> list[Any]:
-        if lease and not self.is_alive(lease):
-            return [protocol.LEASE_NOT_FOUND]
+    def _set_quota(self, path: bytes, *bounds: int) -> list[Any]:
+        """No path here has so many keys that they are counted in steps."""
+        is_new = self.quotas.pop(path, (0, 0)) != bounds
+        if any(bounds):
+            self.quotas[path] = bounds
+        return [protocol.OK, self.revision, int(is_new)]
+
+    def _put(self, key: bytes, value: bytes, lease: int, flags: int, *, is_judged: bool = True) -> list[Any]:
         before = self.now(key)
-        if flags & (protocol.IGNORE_VALUE | protocol.IGNORE_LEASE) and before is None:
-            return [protocol.KEY_NOT_FOUND]
-        value = before[1] if flags & protocol.IGNORE_VALUE else value
-        lease = self.recipes.kept_lease(before[5]) if flags & protocol.IGNORE_LEASE else lease
-        self.commit({key: (value, lease)})
+        self.commit({key: self.resolved(key, value, lease, flags)}, is_judged=is_judged, is_transaction=False)
         return [protocol.OK, self.revision, before if flags & protocol.PREV_KV else None]
 
-    def commit(self, changes: dict[bytes, tuple[bytes, int] | None]) -> None:
-        """Gives each key a value and a lease, or deletes it for None. That makes at most one revision."""
+    def resolved(self, key: bytes, value: bytes, lease: int, flags: int) -> tuple[bytes, int]:
+        """Returns the value and the lease that a put gives its key."""
+        if lease and not self.is_alive(lease):
+            raise Refusal(protocol.LEASE_NOT_FOUND)
+        before = self.now(key)
+        if flags & (protocol.IGNORE_VALUE | protocol.IGNORE_LEASE) and before is None:
+            raise Refusal(protocol.KEY_NOT_FOUND)
+        value = before[1] if flags & protocol.IGNORE_VALUE else value
+        lease = self.recipes.kept_lease(before[5]) if flags & protocol.IGNORE_LEASE else lease
+        return value, lease
+
+    def _judge(self, changes: Changes, **rules: bool) -> None:
+        if self.quotas and not has_room(self.quotas, self.records, changes, **rules):
+            raise Refusal(protocol.SPACE_EXCEEDED)
+
+    def commit(self, changes: Changes, *, is_judged: bool = True, **rules: bool) -> None:
+        """Makes at most one revision, unless a quota refuses it by these `rules`."""
+        if is_judged:
+            self._judge(changes, **rules)
         changes = {key: change for key, change in changes.items() if change or key in self.records}
         self.revision += bool(changes)
         for key, change in sorted(changes.items()):
@@ -300,11 +360,24 @@ class StoreModel:
         chosen = self._choose(lists)
         if any(each[0] == protocol.PUT and each[3] and not self.is_alive(each[3]) for each in chosen[1]):
             return [protocol.LEASE_NOT_FOUND]
+        if self.quotas:
+            self._judge(self._changes_of(chosen))
         whole = self._carry_out(chosen, results)
         self.revision = before + (len(self.changes) > known)
         for result in results:
             result[1] = self.revision
         return whole
+
+    def _changes_of(self, chosen: Chosen) -> Changes:
+        changes: Changes = {}
+        for operation, first, *rest in chosen[1]:
+            if operation == protocol.TXN:
+                changes |= self._changes_of(first)
+            elif operation == protocol.PUT:
+                changes[first] = self.resolved(first, *rest)
+            elif operation == protocol.DELETE:
+                changes |= {key: None for key in self.records if is_in(key, first, rest[0])}
+        return changes
 
     def _choose(self, lists: list[bytes]) -> Chosen:
         compares, *branches = map(_items, lists)
@@ -324,9 +397,10 @@ class StoreModel:
                 parts.append(self._carry_out(arguments[0], results))
             elif operation == protocol.RANGE:
                 parts.append(self._range(*arguments))
+            elif operation == protocol.PUT:
+                parts.append(self._put(*arguments, is_judged=False))
             else:
-                parts.append(self._execute(operation, arguments))
-                assert parts[-1][0] == protocol.OK, f"nobody here makes a transaction fail: {parts[-1]}"
+                parts.append(self._delete(*arguments))
             self.revision = before
         results += parts
         whole = [protocol.OK, 0, succeeded, parts]
@@ -427,6 +501,16 @@ class StoreModel:
             self.records[key] = record
         self.keys.setdefault(key, []).append(Change(self.revision, record))
         self.changes.append((self.revision, key, record))
+
+
+def is_internal(body: bytes) -> bool:
+    """Tells whether a leader has written this command itself."""
+    return untagged(body)[:1] == INTERNAL_BYTE
+
+
+def untagged(body: bytes) -> bytes:
+    """Returns a command without the tag that names its user."""
+    return body[TAG_BYTES:] if body.startswith(USER_TAG) else body
 
 
 def _nobody(lease: int) -> None:

@@ -14,7 +14,7 @@ import msgpack
 
 from kvstore.base import codes
 from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, BY_WRITE, log_body
-from tests.simulator.model import StoreModel
+from tests.simulator.model import StoreModel, is_internal, untagged
 from tests.simulator.tracing import Trace, Violation
 
 if TYPE_CHECKING:
@@ -39,8 +39,7 @@ class Stamping:
 
     def note(self, body: bytes, cluster: Cluster) -> None:
         """Takes a command that the model has just applied."""
-        is_internal = body[:1] == codes.INTERNAL_BYTE
-        command = msgpack.unpackb(body[1:]) if is_internal else msgpack.unpackb(body)[3:]
+        command = msgpack.unpackb(body[1:]) if is_internal(body) else msgpack.unpackb(untagged(body))[3:]
         operation, may_tell = command[0], self._time_ms is not None or self._model.has_new_rules
         begins = operation == codes.BEGIN_HISTORY or (
             operation == codes.RAISE_VERSION and self._time_ms is None

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgpack
 
-from kvstore.base.codes import INTERNAL_BYTE, LEASE_EXPIRE, LEASE_TICK
+from kvstore.base.codes import LEASE_EXPIRE, LEASE_TICK
 from kvstore.state_machine.lease_clock import Count
 from kvstore.state_machine.lease_expiry import GRAIN_SECONDS, LOOK_SECONDS
 from raft.core.entries import EntryBatch, Index, Term
-from tests.simulator.model import StoreModel
+from tests.simulator.model import StoreModel, is_internal
 from tests.simulator.tracing import Violation
 
 if TYPE_CHECKING:
@@ -208,7 +208,7 @@ class Timekeeping:
 
 def is_about_leases(body: bytes) -> bool:
     """Tells whether this is a leader's tick, or its end of leases."""
-    return body[:1] == INTERNAL_BYTE and msgpack.unpackb(body[1:])[0] in (LEASE_TICK, LEASE_EXPIRE)
+    return is_internal(body) and msgpack.unpackb(body[1:])[0] in (LEASE_TICK, LEASE_EXPIRE)
 
 
 def _judge(what: str, ahead_ms: float, least_ms: float) -> None:

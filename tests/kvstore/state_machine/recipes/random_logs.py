@@ -8,9 +8,11 @@ from kvstore import protocol
 from kvstore.base import codes
 from kvstore.protocol import leases
 from kvstore.protocol.history import time_body, version_body, with_message
+from tests.harness.bodies import set_quota_body
 from tests.kvstore.state_machine import transaction_log as txn
 from tests.kvstore.state_machine.recipes import recipe_log as make
 from tests.kvstore.state_machine.recipes.plain_places import CLAIM, place_of
+from tests.kvstore.state_machine.recipes.plain_queues import id_of
 from tests.kvstore.state_machine.recipes.plain_recipes import DONE, IDLE_LEASES, OWN_LEASES
 from tests.simulator.model import StoreModel
 
@@ -37,7 +39,8 @@ FOREIGN_KEYS = (
 class Story:
     """`log` has the bodies, `results` the model's answers, and `looks` its answers to PLACE by index."""
 
-    def __init__(self, seed: int, length: int, model: StoreModel) -> None:
+    def __init__(self, seed: int, length: int, model: StoreModel, share_of_6: float) -> None:
+        """Cluster version 7 begins after that share of the log."""
         self.rng, self.model = Random(seed), model
         self.log, self.results, self.looks, self.states = [], [], {}, []
         self._sequence, self._in_session = 0, []
@@ -46,11 +49,13 @@ class Story:
         kinds = [getattr(self, name) for name in dir(self) if name.startswith("_draw_")]
         # Each seed has a mix of its own, so that some queues grow long and others run dry.
         weights = [self.rng.choice([1, 1, 3]) for _ in kinds]
-        kinds += [self._draw_take, self._draw_grant, self._draw_enqueue]
-        weights += [self.rng.choice([6, 12]), 2, self.rng.choice([0, 3])]
+        kinds += [self._draw_take, self._draw_grant, self._draw_enqueue, self._draw_work, self._draw_retry]
+        weights += [self.rng.choice([6, 12]), 2, self.rng.choice([0, 3, 6]), 6, 2]
         for number in range(length):
             if number == 20:
                 self._append(version_body(6, model.told_ms))
+            if number == 20 + int(share_of_6 * length):
+                self._append(version_body(7, model.told_ms))
             self.rng.choices(kinds, weights)[0]()
 
     def add_rates_of_version_7(self, length: int) -> None:
@@ -92,9 +97,8 @@ class Story:
         rng, key = self.rng, self.rng.choice(KEYS)
         flags = rng.choice([0, 0, codes.PREV_KV, codes.IGNORE_VALUE])
         when = rng.choice([(), (), [txn.compare("version", key, "=", 0)], [txn.ALWAYS, txn.NEVER]])
-        self._write(
-            make.put_ttl(key, b"" if flags & codes.IGNORE_VALUE else b"1", rng.choice([0, 60]), flags, when)
-        )
+        value = b"" if flags & codes.IGNORE_VALUE else rng.choice([b"", b"1"])
+        self._write(make.put_ttl(key, value, rng.choice([0, 60]), flags, when))
 
     def _draw_rate(self):
         rng, key = self.rng, self.rng.choice(RATES)
@@ -128,6 +132,57 @@ class Story:
             how, amount = rng.choice([DONE, *range(5)]), rng.choice([0, 3, 700])
             token, name = rng.choice([token, token, token, 0, token + 1]), key.partition(b"/jobs/")[0]
             self._write(make.finish(lease, token, how, amount, "é" * 501, rng.randrange(2), name))
+
+    def _claims(self):
+        """Returns a queue, a lease that mostly has claims there, and their ids and tokens."""
+        found = [
+            (key.partition(b"/jobs/")[0], each[5])
+            for key, each in self.model.records.items()
+            if key.endswith(CLAIM)
+        ]
+        is_new = not found or self.rng.random() < 0.3
+        name, lease = (self.rng.choice(QUEUES), self._lease()) if is_new else self.rng.choice(found)
+        claims = [
+            (id_of(key), token + (self.rng.random() < 0.1))
+            for key, _, token, _, _, its in self.model.contents()
+            if key.startswith(name + b"/jobs/") and key.endswith(CLAIM)
+            if its == lease or self.rng.random() < 0.1
+        ]
+        return name, lease, self.rng.sample(claims, len(claims))
+
+    def _draw_work(self):
+        rng = self.rng
+        name, lease, claims = self._claims()
+        claims = claims[: rng.choice([0, 1, 2, 64])] + [(b"readme", 1)] * (rng.random() < 0.1)
+        ends = [(*claim, rng.choice([DONE, *range(5)]), rng.choice([0, 3, 700]), "é") for claim in claims]
+        self._write(make.work(lease, rng.choice([0, 1, 3, 64]), *ends, joins=rng.randrange(2), name=name))
+
+    def _draw_done_with(self):
+        rng = self.rng
+        for _ in range(rng.randint(1, 3)):
+            name, lease, claims = self._claims()
+            job_id, token = claims[0] if claims else (b"100-0-", 1)
+            keys = *KEYS, b"/q/result", *[name + b"/jobs/" + job_id] * (rng.random() < 0.3)
+            writes = [self._write_of_job(key, lease) for key in rng.sample(keys, rng.randint(0, 3))]
+            named = job_id * (rng.random() < 0.7)
+            self._write(make.done_with(lease, named, token, *writes, ends_lease=rng.randrange(2), name=name))
+
+    def _write_of_job(self, key, lease):
+        with_ttl = [codes.PUT_TTL, key, self.rng.choice([b"", b"result"]), self.rng.choice([0, 60]), 0]
+        puts = txn.put(key, b"result"), txn.put(key, b"", lease), txn.put(key, b"", self._lease())
+        keeping = [codes.PUT_TTL, key, b"", 60, codes.IGNORE_VALUE], txn.put(key, b"", 0, codes.IGNORE_LEASE)
+        deletes = txn.delete(key), txn.delete(key, key + b"/")
+        return self.rng.choice([*[with_ttl] * 4, *puts, *keeping, *deletes])
+
+    def _draw_quota(self):
+        """Mostly one that is about full, or none."""
+        path = self.rng.choice([b"/q", b""])
+        sizes = [len(key) + len(each[1]) for key, each in self.model.records.items() if key.startswith(path)]
+        bounds = (0, len(sizes) + self.rng.choice([-2, 0, 1]) if len(sizes) > 2 else 1), (sum(sizes) + 9, 0)
+        for each in [*self.model.quotas]:
+            self._append(set_quota_body(0, 0, 0, each, 0, 0))
+        if self.rng.random() < 0.4:
+            self._append(set_quota_body(0, 0, 0, path, *self.rng.choice(bounds)))
 
     def _draw_slot(self):
         lease = self._lease()

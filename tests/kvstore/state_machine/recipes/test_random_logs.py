@@ -14,11 +14,10 @@ import pytest
 from kvstore.base import codes
 from kvstore.protocol.locks import place_body
 from kvstore.protocol.users import user_body, user_tag_of
-from kvstore.state_machine.recipes import jobs, queues
+from kvstore.state_machine.recipes import jobs, queues, workers
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
-from tests.harness.bodies import set_quota_body
 from tests.harness.draws import draws
 from tests.kvstore.state_machine.recipes.random_logs import Story
 from tests.simulator.model import StoreModel
@@ -26,6 +25,7 @@ from tests.simulator.model import StoreModel
 FIRST = int(os.environ.get("ASSENT_FUZZ_SEED", "0"))
 SEEDS = draws(range(FIRST, FIRST + 8 + int(os.environ.get("ASSENT_FUZZ_SECONDS", "0"))))
 LENGTH = 400
+SHARES_OF_6 = 0.0, 0.5, 0.0, 1.0  # of a log, by seed
 
 
 def new_machine():
@@ -37,12 +37,20 @@ def new_machine():
 def model(request, monkeypatch):
     """The bounds are small, so that a short log reaches them."""
     model = StoreModel()
-    model.recipes.passed_keys, model.recipes.moved_jobs = request.param, 3
+    model.queues.passed_keys, model.queues.moved_jobs, model.queues.exempt_places = request.param, 3, 1
+    model.queues.moved_bytes, model.queues.batch_bytes = 700, 1200
+    monkeypatch.setattr(queues, "EXEMPT_PLACES", 1)
+    monkeypatch.setattr(queues, "MOVED_BYTES", 700)
+    monkeypatch.setattr(workers, "BATCH_BYTES", 1200)
     monkeypatch.setattr(jobs, "MAX_PASSED_KEYS", request.param)
     monkeypatch.setattr(jobs, "_FEW_KEYS", 1)
     monkeypatch.setattr(jobs, "_MAX_FREE", 2)
     monkeypatch.setattr(queues, "MOVED_JOBS", 3)
     return model
+
+
+def story_of(seed, length, model):
+    return Story(seed, length, model, SHARES_OF_6[seed % len(SHARES_OF_6)])
 
 
 def applied(machine, bodies):
@@ -57,18 +65,18 @@ def check_looks(machine, looks, *, may_refuse):
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_random_log_has_the_results_of_a_plain_model(seed, model):
-    story, machine = Story(seed, LENGTH, model), new_machine()
+    story, machine = story_of(seed, LENGTH, model), new_machine()
     story.add_rates_of_version_7(LENGTH // 4)
     for index, (body, expected, state) in enumerate(zip(story.log, story.results, story.states), 1):
         result = msgpack.unpackb(applied(machine, [body])[0])
         assert (result[:1] if result[0] else result) == expected, f"entry {index}: {body}"
         assert (machine.revision, machine.leases.ids()) == state, f"entry {index}: {body}"
-        check_looks(machine, story.looks.get(index, ()), may_refuse=model.recipes.passed_keys < 100)
+        check_looks(machine, story.looks.get(index, ()), may_refuse=model.queues.passed_keys < 100)
     assert [*map(list, machine.store.range(b"\0", b"\0").records)] == model.contents()
 
 
-def with_quotas_and_a_user(log, rng):
-    """The model knows neither. The user's commands have no session, and its rights end at `/r`."""
+def with_a_user(log, rng):
+    """The model does not know it. The user's commands have no session, and its rights end at `/r`."""
     user = len(log) + 1
     more = [user_body(0, 0, 0, codes.ADD_USER, "web")]
     more.append(
@@ -76,8 +84,6 @@ def with_quotas_and_a_user(log, rng):
     )
     for body in log[30:]:
         more.append(user_tag_of(user) + body if body[1:4] == bytes(3) and rng.random() < 0.3 else body)
-        if rng.random() < 0.02:
-            more.append(set_quota_body(0, 0, 0, b"/q", rng.choice([0, 3000]), rng.choice([0, 10, 40])))
     return log + more
 
 
@@ -105,7 +111,7 @@ def after_reads(machine, rng):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_batches_snapshots_reads_and_bookmarks_change_no_result(seed, model):
     rng, first = Random(seed), new_machine()
-    log = with_quotas_and_a_user(Story(seed, LENGTH // 2, model).log, rng)
+    log = with_a_user(story_of(seed, LENGTH // 2, model).log, rng)
     expected = [(applied(first, [body])[0], first.fingerprint()) for body in log]
     for most, between in (1, without_bookmarks), (5, from_a_snapshot), (60, after_reads), (2, after_reads):
         machine = new_machine()
@@ -119,16 +125,18 @@ def test_batches_snapshots_reads_and_bookmarks_change_no_result(seed, model):
 
 def test_the_logs_meet_each_outcome():
     met = set()
-    for seed in range(3):
-        story = Story(seed, LENGTH, StoreModel())
+    for seed in 1, 2, 11:
+        model = StoreModel()
+        model.queues.batch_bytes = 1200
+        story = story_of(seed, LENGTH, model)
         met |= {("place", state) for looks in story.looks.values() for _, (state, _) in looks}
         for body, result in zip(story.log, story.results):
             operation = 0 if body[:1] == codes.INTERNAL_BYTE else msgpack.unpackb(body)[3]
             met.add(("error", result[0]) if result[0] else (operation, *map(repr, result[2:3])))
-    errors = codes.UPGRADE_NEEDED, codes.BAD_REQUEST, codes.LEASE_NOT_FOUND
+    errors = codes.UPGRADE_NEEDED, codes.BAD_REQUEST, codes.LEASE_NOT_FOUND, codes.SPACE_EXCEEDED
     wanted = {("error", code) for code in errors} | {("place", state) for state in range(5)}
     wanted |= {(codes.TAKE, repr(state)) for state in range(4)} | {(codes.RATE, "0")}
-    wanted |= {
-        (each, word) for each in (codes.PUT_TTL, codes.ENQUEUE, codes.FINISH) for word in ("True", "False")
-    }
+    wanted |= {(codes.WORK, repr(state)) for state in range(3)}
+    with_bool = codes.PUT_TTL, codes.ENQUEUE, codes.FINISH, codes.DONE_WITH
+    wanted |= {(each, word) for each in with_bool for word in ("True", "False")}
     assert wanted - met == set()
