@@ -17,12 +17,17 @@ class Program:
         self._starts = 0
 
     def __enter__(self):
-        self._start()
+        self.start()
         return self
 
     def __exit__(self, *_):
         self._process.kill()
         self._process.wait(WAIT_SECONDS)
+
+    def start(self):
+        with self._output.open("a") as output, self._errors.open("a") as errors:
+            self._process = subprocess.Popen(self._command, stdout=output, stderr=errors, **self._options)
+        self._starts += 1
 
     def wait_until_ready(self):
         wait_for(lambda: self._printed().count("ready") == self._starts, f"the start of {self.name}")
@@ -37,7 +42,7 @@ class Program:
 
     def redeploy(self):
         self.stop()
-        self._start()
+        self.start()
 
     def check(self):
         code, errors = self._process.poll(), self._errors.read_text()
@@ -51,8 +56,3 @@ class Program:
     def _printed(self):
         self.check()
         return self._output.read_text().split("\n")[:-1]
-
-    def _start(self):
-        with self._output.open("a") as output, self._errors.open("a") as errors:
-            self._process = subprocess.Popen(self._command, stdout=output, stderr=errors, **self._options)
-        self._starts += 1

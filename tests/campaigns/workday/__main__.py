@@ -1,8 +1,8 @@
 """An ordinary day's work, without any fault: the workers of the guides do 300 000 jobs.
 
-Three encrypted nodes have 512 MiB each, and the programs' user may write only below a path with a quota. Two
-jobs in 1000 have 1 MB. Some are delayed, marked or retried, leave a result with a TTL, or wait for a rate
-limit or a semaphore. Each of the ten shifts puts its jobs at once, and replaces one program by SIGTERM.
+Three encrypted nodes have 512 MiB each, and the programs' user may write only below a path with a quota.
+Three jobs in 1000 have 1 MB. Some are delayed, marked or retried, leave a result with a TTL, or wait for a
+rate limit or a semaphore. Each of the ten shifts puts its jobs at once, and replaces two programs by SIGTERM.
 
 The campaign fails if
 - a program logs a warning, sees an error, or ends with another code than 0
@@ -60,7 +60,7 @@ def main():
         with workday(Path(directory)) as day:
             faults = play(day, rounds)
         shares = {program.name: len(program.lines()) for program in day.programs}
-    print(f"{day.jobs} jobs, {len(day.results)} results, {day.redeploys} redeploys; attempts: {shares}")
+    print(f"{day.jobs} jobs, {len(day.results)} results; attempts: {shares}")
     assert not faults, "\n".join(faults)
     print("passed")
 

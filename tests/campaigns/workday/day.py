@@ -51,15 +51,18 @@ class Day:
     def __init__(self, nodes, client, programs):
         self.nodes, self.programs = nodes, programs
         self._mails, self._films = Queue(client, MAILS), Queue(client, FILMS)
-        self.jobs = self.redeploys = 0
+        self.jobs = self.shifts = 0
         self._planned_attempts, self._planned_results, self.results = Counter(), Counter(), []
 
     def play_shift(self, rounds):
-        """Puts jobs at full speed, replaces a program beside their backlog, and waits until all are done."""
+        """Puts jobs at full speed, replaces a worker beside their backlog, and waits until all are done."""
+        encoder, *mailers = self.programs
+        encoder.stop()  # so that it meets a backlog, and takes large jobs without any wait between them
         for _ in range(rounds):
             self._put_round()
-        self.programs[self.redeploys % len(self.programs)].redeploy()
-        self.redeploys += 1
+        encoder.start()
+        mailers[self.shifts % len(mailers)].redeploy()
+        self.shifts += 1
         # Counting a queue reads the name of each job, so polling it would add to the cost of a slow shift.
         while (begun := self._begun()) < self._planned_attempts.total():
             time.sleep(0.5)
@@ -76,9 +79,9 @@ class Day:
 
     def _put_round(self):
         first = self.jobs
-        self._films.put(self._job(LARGE_BYTES))
-        self._mails.put(self._job(LARGE_BYTES))
-        for _ in range(18):
+        for queue in self._films, self._films, self._mails:
+            queue.put(self._job(LARGE_BYTES))
+        for _ in range(17):
             job, mark = self._job(), f"order-{self.jobs}"
             assert self._mails.put(job, once=mark) == self._mails.put(job, once=mark), f"{mark} came twice"
         self._mails.put(*(self._job() for _ in range(80)), delay_seconds=2)
@@ -114,8 +117,8 @@ def compare(what, planned, seen):
 def workday(directory, *, is_short=False):
     """A short day has no Node.js, and timeouts that a busy machine keeps."""
     python = sys.executable, HERE / "worker.py"
-    commands = {kind: [*python, kind, MAILS] for kind in ("threads", "asyncio", "take")}
-    commands["films"] = [*python, "take", FILMS]
+    commands = {"encoder": [*python, "take", FILMS]}
+    commands |= {kind: [*python, kind, MAILS] for kind in ("threads", "asyncio", "take")}
     if not is_short:
         packed = package.pack(package.build(directory / "built"), directory / "packed")
         package.install(directory / "app", packed)
