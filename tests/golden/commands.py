@@ -27,7 +27,17 @@ from tests.harness.bodies import (
 )
 from tests.harness.old_commands import begin_body, version_bodies
 from tests.kvstore.state_machine.machine_log import TO_VERSION_3, Log
-from tests.kvstore.state_machine.recipes.recipe_log import add, body_of, enqueue, finish, put_ttl, rate, take
+from tests.kvstore.state_machine.recipes.recipe_log import (
+    add,
+    body_of,
+    done_with,
+    enqueue,
+    finish,
+    put_ttl,
+    rate,
+    take,
+    work,
+)
 
 DATE_MS = 1_800_000_000_000
 # The reads whose answers the descriptions have. Stamps are in no result of a write, and in no fingerprint.
@@ -66,7 +76,10 @@ def fill(log: Log, apply: Callable[[bytes | None], object], half: Callable[[], N
     for body in version_5(session + 1):
         apply(body)
     half()
-    for body in (*_leases(log), *_transactions(session), *_later_history(), *version_6(), *_endings(session)):
+    for body in (*_leases(log), *_transactions(session), *_later_history(), *version_6()):
+        apply(body)
+    version_7(log, apply)
+    for body in _endings(session):
         apply(body)
 
 
@@ -139,13 +152,13 @@ def version_6() -> list[bytes]:
         (recipes.UNSEEN, 30),
         (recipes.DEAD, 2),
     ]
-    work = [each for how, amount in ends for each in (take(90), finish(90, 0, how, amount, "why"))]
+    steps = [each for how, amount in ends for each in (take(90), finish(90, 0, how, amount, "why"))]
     later = [take(90), take(90), take(90), finish(90, 1), take(91, b"/q/dead"), take(92, b"/none", 1)]
     return [
         body_of(add()),
         *version_bodies(6, now_ms),
         *(leases.grant_body(0, 0, 0, 60, lease) for lease in (90, 91, 92)),
-        *map(body_of, (*turns, rate(b"/r", 2, 1000, 0, now_ms + 1000, 0), *counters, *jobs, *work)),
+        *map(body_of, (*turns, rate(b"/r", 2, 1000, 0, now_ms + 1000, 0), *counters, *jobs, *steps)),
         protocol.write_body(codes.PUT_TTL, 0, 0, 0, b"/t", b"", 5, 0, absent),
         history.with_message(body_of(put_ttl(b"/t2")), "why"),
         protocol.delete_body(0, 0, 0, b"/t2"),
@@ -155,6 +168,51 @@ def version_6() -> list[bytes]:
         history.time_body(now_ms - 4000),
         body_of(rate(b"/r", 2, 1000, 0)),
     ]
+
+
+def version_7(log: Log, apply: Callable[[bytes], object]) -> None:
+    """A command that comes too early, the raise, each way of a worker under a full quota, and receipts."""
+    now_ms, store = DATE_MS + 20_000, log.machine.store
+
+    def do(*commands: tuple[object, ...]) -> None:
+        for command in commands:
+            apply(body_of(command))
+
+    def claims() -> list[tuple[bytes, int]]:
+        records = store.records_of(sorted(store.leased_keys(93)))
+        return [(key.split(b"/")[-2], token) for key, _, token, *_ in records if key.endswith(recipes.CLAIM)]
+
+    do(work(93, 1, name=b"/w"))
+    for body in *version_bodies(7, now_ms), *(leases.grant_body(0, 0, 0, 60, lease) for lease in (93, 94)):
+        apply(body)
+    do(*[rate(b"/wide", 200, 60_000)] * 150, rate(b"/runs", 5000, 60_000), rate(b"/n", 2, 1000))
+    do(enqueue(*[b"small"] * 8, bytes(300), name=b"/w"), enqueue(b"due", name=b"/w", delay_ms=5, priority=1))
+    do(enqueue(b"marked", name=b"/w", once=b"mark", once_ms=5000))
+    apply(set_quota_body(0, 0, 0, b"/w", 0, 1))
+    do(put_ttl(b"/w/empty", b""), work(93, 7, name=b"/w"))
+    first, second, *others = claims()
+    do(finish(93, first[1], name=b"/w"))  # its token is shared
+    results = [
+        (codes.PUT_TTL, key, b"result", 60, 0) for key in (b"/results/a", b"/results/b", b"/full/result")
+    ]
+    do(done_with(93, *first, *results, name=b"/w"))
+    do(
+        *[
+            done_with(
+                93, *second, *results[:2], (_PUT, b"/p", b"", 0, 0), (_DELETE, b"/t", b"", 0), name=b"/w"
+            )
+        ]
+        * 2
+    )
+    apply(history.time_body(now_ms + 10))
+    apply(protocol.open_session_body(b"nonce of workers"))
+    session = log.machine.applied_index + log.machine.numbering.id_offset
+    ends = [(*claim, how, 2 * (how > recipes.BACK), "why") for how, claim in enumerate(others)]
+    batch, single = work(93, 3, *ends, name=b"/w"), take(94, b"/w")
+    for sequence, command in (1, batch), (2, single), (1, batch), (2, single):
+        apply(body_of(command, (session, sequence, 1)))
+    do(finish(94, name=b"/w"), work(94, 1, joins=1, name=b"/none"), work(94, 0, name=b"/none"))
+    apply(body_of(single, (session, 2, 1)))  # its claim has ended
 
 
 def _later_history() -> list[bytes]:

@@ -271,6 +271,7 @@ def make_state(target: Path) -> dict[str, object]:
     log.machine.apply(log.machine.applied_index + 1, leased)
     log.apply(*commands.new_rules(), *commands.kept_paths(), *commands.version_4())
     log.apply(*commands.version_5(second), *commands.version_6())
+    commands.version_7(log, log.apply)
     log.machine.await_bump()
     log.apply(leases.bump_restored_body(BUMPED_REVISION))
     results = log.machine.apply(log.machine.applied_index + 1, retries)
@@ -326,7 +327,7 @@ def make_durable_end(target: Path) -> dict[str, object]:
 
 # The commands in a log have no version of their own. These get another number when there is a new command, or
 # a new form of one; and when a file in them has a new version.
-NODE_FILES, BACKUP_FILE = "node-8", "backup-8.bin"
+NODE_FILES, BACKUP_FILE = "node-9", "backup-9.bin"
 
 
 def _key_file() -> str:

@@ -382,7 +382,7 @@ def test_an_archive_of_version_0_3_goes_on_and_stays_as_it_is(site):
 @pytest.mark.parametrize("backup", sorted(path.name for path in GOLDEN.glob("backup-*.bin")))
 def test_a_backup_of_each_version_founds_a_cluster(site, backup):
     machine = site.found(GOLDEN / backup)
-    version = {"backup-7.bin": 5, "backup-8.bin": 6}.get(
+    version = {"backup-7.bin": 5, "backup-8.bin": 6, "backup-9.bin": 7}.get(
         backup, 4
     )  # older ones are raised to what a restore needs
     assert machine.cluster_version == version and machine.history.descent.has_unconfirmed_users
