@@ -293,12 +293,12 @@ class Worker(Recipe[AnyClient], OfOneProcess):
 
     def _compare(self, lease: BaseLease, held: set[Any]) -> None:
         """Compares the claims that the cluster has with those that the worker knows."""
-        for name in self._claims.keys() - held:
+        for name in sorted(self._claims.keys() - held):
             if (claim := self._claims[name]).was_held is not None or not claim.is_ending:
                 del self._claims[name]
                 if claim.was_held is None:
                     claim.lose("its claim was deleted")
-        for job_id, token in held - self._claims.keys():
+        for job_id, token in sorted(held - self._claims.keys()):
             self._claim(lease, job_id, token).end(_UNSEEN)
         if lease._held is not None:  # a client that is closed leaves its lines at once
             lease._held.is_for_waiting = not held
