@@ -12,7 +12,7 @@ A file has one section for each bug:
     +        self.voted_for = None
 
 The lines below the heading say what goes wrong. Each `check` is a test that must catch the bug, the narrowest
-first. With `seeds: yes` the simulator is measured against it, too.
+first. With `seeds: yes` the simulator is measured against it, too. In place of `yes`, name a shape.
 
 The lines behind `file:` are a patch without numbers. A line with `-` goes, one with `+` comes, and one with a
 space stays. What stays and goes must be there exactly once. Comments count on neither side.
@@ -72,7 +72,7 @@ class Bug:
     harm: str = ""
     checks: list[str] = field(default_factory=list)
     edits: list[Edit] = field(default_factory=list)
-    wants_seeds: bool = False
+    shape: str = ""  # of the simulator's runs that are measured against it; empty: none are
 
     def mutate(self, root: Path) -> dict[str, str]:
         """What each file of the tree becomes."""
@@ -103,7 +103,7 @@ def _take(bug: Bug, line: str) -> None:
     if word == "check":
         bug.checks.append(rest)
     elif word == "seeds":
-        bug.wants_seeds = True
+        bug.shape = "drawn" if rest == "yes" else rest
     elif word == "file":
         bug.edits.append(Edit(rest))
     elif bug.edits and line:

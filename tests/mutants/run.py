@@ -153,8 +153,8 @@ def judge(code: int, output: str) -> tuple[str, str]:
     return "", f"{reason}: {output.strip().splitlines()[-1:]}"
 
 
-def ask_simulator(tree: Path, plan: Plan) -> str:
-    arguments = ["tests.mutants.seeds", str(plan.seeds), str(plan.seed_seconds)]
+def ask_simulator(tree: Path, plan: Plan, shape: str) -> str:
+    arguments = ["tests.mutants.seeds", str(plan.seeds), str(plan.seed_seconds), shape]
     code, output = run_module(tree, arguments, SEEDS_SECONDS)
     if code == PASSED:
         return output.strip() or f"not in {plan.seeds} seeds"
@@ -175,7 +175,7 @@ def try_bug(bug: Bug, base: Path, plan: Plan) -> Verdict:
             check, error = judge(*run_checks(tree, WIDE, WIDE_SECONDS, first_only=True))
             error = f"{error} (its own check: {own_error})"
         seconds = time.monotonic() - began
-        simulator = ask_simulator(tree, plan) if plan.seeds and bug.wants_seeds else ""
+        simulator = ask_simulator(tree, plan, bug.shape) if plan.seeds and bug.shape else ""
     return Verdict(bug.name, check, error, seconds, is_narrow, simulator)
 
 

@@ -1,4 +1,4 @@
-"""How many seeds the simulator needs to notice: `python -m tests.mutants.seeds 50 10` in a mutated tree.
+"""How many seeds the simulator needs in a mutated tree: `python -m tests.mutants.seeds 50 10 drawn`.
 
 Ends at the first seed that fails, and says which and why.
 """
@@ -10,4 +10,4 @@ import sys
 from tests.simulator.run import first_failure
 
 if __name__ == "__main__":
-    print(first_failure(range(1, int(sys.argv[1]) + 1), float(sys.argv[2])))
+    print(first_failure(range(1, int(sys.argv[1]) + 1), float(sys.argv[2]), sys.argv[3]))
