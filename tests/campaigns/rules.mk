@@ -42,6 +42,7 @@ campaign-service: $(VENV)/.test
 	$(BIN)/python -m tests.simulator --shape locks --seeds $(SEEDS) --first $(FIRST) --seconds 10 || failed=1; \
 	$(BIN)/python -m tests.simulator --shape seeded-locks --seeds $(SEEDS) --first $(FIRST) --seconds 10 || failed=1; \
 	$(BIN)/python -m tests.simulator --shape recipes --seeds $(SEEDS) --first $(FIRST) --seconds 6 || failed=1; \
+	$(BIN)/python -m tests.simulator --shape seeded-recipes --seeds $(SEEDS) --first $(FIRST) --seconds 6 || failed=1; \
 	$(BIN)/python -m tests.simulator --shape wrong-date --seeds $(SEEDS) --first $(FIRST) --seconds 6 || failed=1; \
 	$(BIN)/python -m tests.lab.service --minutes $(or $(MINUTES),15) --seed $(FIRST) && exit $$failed
 

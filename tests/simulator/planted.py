@@ -2,7 +2,7 @@
 
 `python -m tests.simulator.planted [WORD]` plants those with WORD in their names, one at a time, and tries the
 seeds of `make sim` in order. Faults of service and diagnosis get the shape `service`, and those of the
-library the shape `library`.
+library, of returns and of recipes the shapes of these names.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ from raft.proposer.commands_in_flight import Abandonment
 from raft.proposer.forwarding_proposer import ForwardingProposer
 from raft.replication.slow_disk import SlowDisk
 from tests.simulator.campaign import usual_shape
+from tests.simulator.recipes.planted import OF_RECIPES
 from tests.simulator.returns.planted import OF_RETURNS
 from tests.simulator.run import run_seed
-from tests.simulator.shapes import LIBRARY, RETURNS, SERVICE
+from tests.simulator.shapes import LIBRARY, RECIPES, RETURNS, SERVICE
 from tests.simulator.watched import WatchedStorage
 
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -198,6 +199,7 @@ PLANTS: dict[Plant, str] = {
     a_sole_founder_serves_on: "the twin .* serves",
     no_founding_is_foreign: "another founding|is fenced, and right",
     **OF_LIBRARY,
+    **OF_RECIPES,
     **OF_RETURNS,
     **OF_SERVICE,
 }
@@ -205,7 +207,7 @@ PLANTS: dict[Plant, str] = {
 
 def search(plant: Plant) -> str:
     """Says which seed is the first to find the fault, or nothing."""
-    shapes = {SERVICE: OF_SERVICE, LIBRARY: OF_LIBRARY, RETURNS: OF_RETURNS}
+    shapes = {SERVICE: OF_SERVICE, LIBRARY: OF_LIBRARY, RETURNS: OF_RETURNS, RECIPES: OF_RECIPES}
     shape = next((shape for shape, plants in shapes.items() if plant in plants), None)
     with pytest.MonkeyPatch.context() as patch:
         plant(patch)

@@ -14,8 +14,9 @@ short a window. Besides the checks of every run, this must hold:
 - `locks` and `seeded-locks`: a lock has one holder or only readers, tokens rise, and turns come in order. A
   node ends a wait as soon as it has a reason. After the faults, a free lock is taken soon.
 - `pulsed`: a pulse makes no watch miss an event, or promise a revision too early.
-- `recipes` and `wrong-date`: no job is lost or held twice, a counter is exact, and no semaphore or rate limit
-  is exceeded. No waiter sleeps while a job or a slot is free for it, and no lease is left behind.
+- `recipes`, `seeded-recipes` and `wrong-date`: no job is lost or held twice, and its result is written with
+  its end. A counter is exact, and no semaphore or rate limit is exceeded. No waiter sleeps while a job or a
+  slot is free for it, and no lease is left behind.
 - `returns`: no lease expires early or gets two grace periods. A restarted node serves no stale data.
 - `service`, in each fourth seed: round trips of clients take up to 5 s, or syncs up to 2.4 s. Calls, watches
   and leases that allow five times as long never fail. 10 s after the end, calls take under 1 s.
@@ -312,7 +313,7 @@ def speaking_json(swarm: Swarm) -> Swarm:
 
 
 def locking(swarm: Swarm) -> Swarm:
-    """The drawn trouble, with contenders beside one other client. Holders rely on the clocks' rates."""
+    """The drawn trouble, with locks or recipes beside one other client. Holders rely on clocks' rates."""
     few = replace(speaking_json(swarm), clients=1, watchers=0, lessees=0, few_sessions=False)
     return replace(few, jumps=False, drift=0.0, think_seconds=0.2)
 
@@ -320,11 +321,6 @@ def locking(swarm: Swarm) -> Swarm:
 def seeded_locking(swarm: Swarm) -> Swarm:
     """The same among nodes with seeds, which have no users."""
     return replace(seeded(locking(swarm)), has_users=False)
-
-
-def with_recipes(swarm: Swarm) -> Swarm:
-    """The drawn trouble, with the users of recipes beside one other client."""
-    return replace(locking(swarm), has_users=False)
 
 
 def wrongly_dated(swarm: Swarm) -> Swarm:
@@ -361,6 +357,7 @@ LOCKS = "locks"
 RECIPES = "recipes"
 RETURNS = "returns"
 SEEDED_LOCKS = "seeded-locks"
+SEEDED_RECIPES = "seeded-recipes"
 WRONG_DATE = "wrong-date"
 
 SHAPES: dict[str, Shape] = {
@@ -384,12 +381,13 @@ SHAPES: dict[str, Shape] = {
     "peaceful": peaceful,
     "plain": plain,
     "pulsed": pulsed,
-    RECIPES: with_recipes,
+    RECIPES: locking,
     "reshuffled": reshuffled,
     "restless": restless,
     RETURNS: returning,
     SEEDED: seeded,
     SEEDED_LOCKS: seeded_locking,
+    SEEDED_RECIPES: seeded_locking,
     SERVICE: ailing,
     "together": all_together,
     "transacting": transacting,

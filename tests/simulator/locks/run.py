@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from random import Random
+from typing import Any
 
 from kvstore import protocol
 from tests.kvstore.state_machine.plain_locks import key_in
@@ -30,11 +31,11 @@ class Contest:
     def __init__(self, workload: Workload, rng: Random) -> None:
         self._workload, self._cluster, self._rng = workload, workload.cluster, rng
         judge = self.judge = Judge(workload.cluster, workload.oracles.model)
-        self.contenders = [JsonContender(workload, judge, name, self._own_rng()) for name in ("j1", "j2")]
+        self.clients = [JsonContender(workload, judge, name, self._own_rng()) for name in ("j1", "j2")]
         for way, count in THREADS:
             process = Process(workload, self._own_rng())
-            self.contenders += [Program(workload, judge, process, way, self._own_rng()) for _ in range(count)]
-        workload.clients += self.contenders
+            self.clients += [Program(workload, judge, process, way, self._own_rng()) for _ in range(count)]
+        workload.clients += self.clients
         self._is_healed = False
         self._cluster.schedule.after(rng.expovariate(1 / MEDDLING_SECONDS), self._meddle)
 
@@ -64,7 +65,7 @@ class Contest:
     def see_all_served(self) -> None:
         """Called when the healed cluster has a leader."""
         self._is_healed = True
-        schedule, before = self._cluster.schedule, {each: each.turns for each in self.contenders}
+        schedule, before = self._cluster.schedule, {each: each.turns for each in self.clients}
         deadline = schedule.now + SERVED_SECONDS
         while unserved := [each.way for each, turns in before.items() if each.turns == turns]:
             if schedule.now > deadline:
@@ -88,40 +89,53 @@ class LockSimulation(Simulation):
         super()._finish(spared)
 
 
-class SeededLockSimulation(SeededSimulation):
-    """Each cluster of the run gets contenders. All volumes are lost once, so many runs have a restore."""
+class Restoring(SeededSimulation):
+    """Each cluster gets a group of clients. All volumes are lost once, so many runs have a restore."""
 
     def _assemble(self, rng: Random) -> None:
         super()._assemble(rng)
-        self._contests: dict[Era, Contest] = {}
+        self._groups: dict[Era, Any] = {}
         self._own_rng = Random(rng.getrandbits(64))
-        self.schedule.after(0.0, self._add_contenders)
-        self.schedule.after(0.0, TurnOracle(self.cluster).look)
+        self.schedule.after(0.0, self._add_groups)
 
-    def _add_contenders(self) -> None:
+    def _new_group(self, era: Era) -> Any:
+        """Returns what has `clients` and see_all_served()."""
+        raise NotImplementedError("a subclass has either locks or recipes")
+
+    def _add_groups(self) -> None:
         for era in self.cluster.led_eras():
-            if era not in self._contests:
-                self._begin_contest(era)
-        self.schedule.after(LOOK_SECONDS, self._add_contenders)
+            if era not in self._groups:
+                self._begin_group(era)
+        self.schedule.after(LOOK_SECONDS, self._add_groups)
 
     def _lose_all(self) -> None:
         self.nemesis._disaster()
         for node in self.cluster.nodes.values():
             node.shelf.clear()
 
-    def _begin_contest(self, era: Era) -> None:
-        if not self._contests:
+    def _begin_group(self, era: Era) -> None:
+        if not self._groups:
             self.nemesis._later(self._own_rng.uniform(0.2, 0.7) * TIMES_LONGER * self.seconds, self._lose_all)
-        contest = self._contests[era] = Contest(era.workload, self._own_rng)
-        if era.restored_from in self._contests:  # tokens rise through a restore, too
-            self.trace.counts["lock restored"] += 1
-            contest.judge.tokens |= self._contests[era.restored_from].judge.tokens
-        for contender in contest.contenders:
-            contender.begin()
+        self._groups[era] = self._new_group(era)
+        for client in self._groups[era].clients:
+            client.begin()
 
     def _finish(self, spared: list[SimulatedNode]) -> None:
         era = self.cluster.leader().era
-        if era not in self._contests:
-            self._begin_contest(era)
-        self._contests[era].see_all_served()
+        if era not in self._groups:
+            self._begin_group(era)
+        self._groups[era].see_all_served()
         super()._finish(spared)
+
+
+class SeededLockSimulation(Restoring):
+    def _assemble(self, rng: Random) -> None:
+        super()._assemble(rng)
+        self.schedule.after(0.0, TurnOracle(self.cluster).look)
+
+    def _new_group(self, era: Era) -> Contest:
+        contest = Contest(era.workload, self._own_rng)
+        if era.restored_from in self._groups:  # tokens rise through a restore, too
+            self.trace.counts["lock restored"] += 1
+            contest.judge.tokens |= self._groups[era.restored_from].judge.tokens
+        return contest

@@ -10,6 +10,7 @@ from random import Random
 from typing import Any
 
 from actors import MemoryClient
+from kvstore.base.codes import QUOTA_TEXT
 from tests.simulator.model import Record
 from tests.simulator.tracing import Violation
 from tests.simulator.workload import ATTEMPT_TIMEOUTS, BACKOFF_SECONDS, Workload
@@ -86,7 +87,8 @@ class Asker:
             request, error = self._sent[answer.pop("id")], answer.get("error")
             self._cluster.trace.say(self.name, f"json {error or request.fields['op']}", str(answer))
             # A full disk soon has room again, and an earlier attempt may have been applied.
-            if answer.get("retry") or error in ("outcome_unknown", "space_exceeded"):
+            is_full = error == "space_exceeded" and not answer["message"].startswith(QUOTA_TEXT)
+            if answer.get("retry") or error == "outcome_unknown" or is_full:
                 if request in self.pending:
                     self._schedule.after(BACKOFF_SECONDS, partial(self._try, len(self._sent)))
             elif request not in self.pending:

@@ -84,9 +84,10 @@ class Follower(Asker):
 class Administrator:
     """Adds the guest, and then grants and revokes its right in turn. The model tells it what is applied."""
 
-    def __init__(self, workload: Workload, rng: Random) -> None:
+    def __init__(self, workload: Workload, rng: Random, right: Right = GUEST_RIGHT) -> None:
         self._workload = workload
         self._rng = rng
+        self._right = right
 
     def act(self) -> None:
         cluster, guest = self._workload.cluster, self._workload.oracles.model.guest
@@ -95,9 +96,9 @@ class Administrator:
         if not guest.key_number:
             changes, seconds = [(ADD_USER,), (ADD_KEY, b"main", GUEST_KEY)], 0.3
         elif guest.granted_at:
-            changes, seconds = [(REVOKE, *GUEST_RIGHT)], self._rng.uniform(0.0, 2.0)
+            changes, seconds = [(REVOKE, *self._right)], self._rng.uniform(0.0, 2.0)
         else:
-            changes, seconds = [(GRANT, *GUEST_RIGHT)], self._rng.uniform(0.0, 5.0)
+            changes, seconds = [(GRANT, *self._right)], self._rng.uniform(0.0, 5.0)
         if leader := cluster.leader():
             bodies = [user_body(0, 0, 0, action, "guest", *rest) for action, *rest in changes]
             link = cluster.network.memory.connect_client(cluster.client_endpoint(leader.name))

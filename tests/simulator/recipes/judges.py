@@ -10,31 +10,37 @@ from typing import NamedTuple
 
 from tests.kvstore.state_machine.plain_locks import HELD
 from tests.kvstore.state_machine.recipes.plain_places import ID, delayed_jobs, named, place_of
+from tests.kvstore.state_machine.recipes.plain_queues import id_of
 from tests.kvstore.state_machine.recipes.plain_rates import PlainRate
 from tests.simulator.cluster import DATE, Cluster
 from tests.simulator.locks.judge import SOON_SECONDS, Attempt
 from tests.simulator.model import StoreModel
 from tests.simulator.tracing import Violation
 
-COUNTER, QUEUE, SEMAPHORE = b"/r/counter", b"/r/queue", b"/r/slots"
+ROOT, COUNTER, QUEUE, SEMAPHORE = b"/r", b"/r/counter", b"/r/queue", b"/r/slots"
+RESULTS = b"/r/results/"  # of jobs, by id
 SLOTS = 2
 SLACK_SECONDS = 0.01  # rounding, and the error of the nodes' readings of each other's dates
 
 
 class CounterJudge:
-    """Each addition is 1."""
+    """Each addition is 1. A restored cluster begins with those of its archive."""
 
-    def __init__(self) -> None:
-        self.begun = 0
-        self.sums: set[int] = set()
+    def __init__(self, model: StoreModel) -> None:
+        self._model = model
+        self.begun = self._total()
+        self.sums = {*range(1, self.begun + 1)}
+
+    def _total(self) -> int:
+        return int(record[1]) if (record := self._model.now(COUNTER)) else 0
 
     def check(self, total: int, known_before: int) -> None:
         if total in self.sums or not known_before < total <= self.begun:
             raise Violation(f"the counter says {total}, after {known_before} and {self.begun} additions")
         self.sums.add(total)
 
-    def check_end(self, model: StoreModel) -> None:
-        total = int(model.now(COUNTER)[1]) if model.now(COUNTER) else 0
+    def check_end(self) -> None:
+        total = self._total()
         if not len(self.sums) <= total <= self.begun:
             raise Violation(f"the counter is {total} after {len(self.sums)} of {self.begun} additions")
 
@@ -98,13 +104,14 @@ class HoldJudge:
         self._schedule, self._model = cluster.schedule, model
         self.waiting: list[Attempt] = []
         self.holders: dict[Attempt, bytes] = {}  # with the id of its job, or the name of its semaphore
-        self.put: set[bytes] = set()  # the ids of jobs
+        self.put = {*self._jobs()}  # the ids of jobs. A restored cluster begins with some
         self.done: set[bytes] = set()
-        self.maybe_done: set[bytes] = set()
+        self.maybe_done: Counter[bytes] = Counter()  # by id: the requests without an answer
+        self._with_results: set[bytes] = set()
 
     def enter(self, attempt: Attempt, held: bytes, most: int) -> None:
         """Nothing is promised beyond the lease."""
-        self.waiting.remove(attempt)
+        self.leave(attempt)
         self.holders[attempt] = held
         now = self._schedule.now
         rivals = [each for each, its in self.holders.items() if its == held and now < each.valid_until]
@@ -123,10 +130,12 @@ class HoldJudge:
         if attempt in self.waiting:
             self.waiting.remove(attempt)
 
-    def note_done(self, job: bytes) -> None:
+    def note_done(self, job: bytes, *, has_result: bool = False) -> None:
         if job in self.done:
             raise Violation(f"the job {job!r} is done twice")
         self.done.add(job)
+        if has_result:
+            self._with_results.add(job)
 
     def look_for_stalls(self) -> None:
         """Called again and again after the faults have ended."""
@@ -139,15 +148,31 @@ class HoldJudge:
             if is_due and now - attempt.due_since > SOON_SECONDS:
                 raise Violation(f"{attempt} has not taken what is free for {SOON_SECONDS:.0f} s")
 
-    def check_end(self) -> None:
+    def _jobs(self) -> list[bytes]:
         records = self._model.records
         keys = named(records, QUEUE + b"/jobs/", ID) + named(records, QUEUE + b"/dead/jobs/", ID)
-        left = [key.rpartition(b"/")[2] for key in keys] + [job for _, job, _ in delayed_jobs(records, QUEUE)]
+        return [*map(id_of, keys), *(job for _, job, _ in delayed_jobs(records, QUEUE))]
+
+    def _check_results(self) -> None:
+        """Each is written once, in the revision that deletes its job."""
+        changes = self._model.changes
+        results = [(at, id_of(key)) for at, key, record in changes if record and key.startswith(RESULTS)]
+        deletes = {(at, key) for at, key, record in changes if not record}
+        counts = Counter(job for _, job in results)
+        for revision, job in results:
+            if counts[job] > 1 or (revision, QUEUE + b"/jobs/" + job) not in deletes:
+                raise Violation(f"the job {job!r} has a result at revision {revision}, apart from its end")
+        if missing := self._with_results - counts.keys():
+            raise Violation(f"these jobs are done without their results: {sorted(missing)}")
+        if kept := counts.keys() & self._jobs():
+            raise Violation(f"these jobs exist beside their results: {sorted(kept)}")
+
+    def check_end(self) -> None:
+        self._check_results()
+        records, left = self._model.records, self._jobs()
         if twice := [job for job, count in Counter([*left, *self.done]).items() if count > 1]:
             raise Violation(f"these jobs exist twice, or after they were done: {twice}")
-        if lost := self.put - self.done - self.maybe_done - {*left}:
+        if lost := self.put - self.done - {*+self.maybe_done} - {*left}:
             raise Violation(f"these jobs are lost: {sorted(lost)}")
-        if notes := {key.rpartition(b"/")[2] for key in named(records, QUEUE + b"/jobs-tried/", ID)} - {
-            *left
-        }:
+        if notes := {*map(id_of, named(records, QUEUE + b"/jobs-tried/", ID))} - {*left}:
             raise Violation(f"these jobs have left their notes: {sorted(notes)}")

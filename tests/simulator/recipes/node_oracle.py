@@ -10,8 +10,9 @@ from typing import Any
 from kvstore.protocol.command_decoding import decode_read
 from tests.kvstore.state_machine.plain_locks import WAITING
 from tests.kvstore.state_machine.recipes.plain_places import UNCLAIMED, place_of
-from tests.kvstore.state_machine.recipes.plain_recipes import OWN_LEASES
+from tests.kvstore.state_machine.recipes.plain_recipes import OWN_LEASES, SPARE_LEASES
 from tests.simulator.cluster import DATE, Cluster, SimulatedNode
+from tests.simulator.model import untagged
 from tests.simulator.plain.wait_oracle import LATE_SECONDS, LOOK_SECONDS, MOST_LOOKS, is_idle
 from tests.simulator.tracing import Violation
 
@@ -28,14 +29,16 @@ class NodeOracle:
             if node.serves and is_idle(node, self._cluster.schedule.now):
                 machine = node.machine.inner
                 for lease in machine.leases.ids():
-                    if lease >= OWN_LEASES and not machine.store.leased_keys(lease):
+                    if (lease >= OWN_LEASES or lease in SPARE_LEASES) and not machine.store.leased_keys(
+                        lease
+                    ):
                         raise Violation(f"{node.name} has kept the lease {lease} of a put without its key")
                 for waiter in node.gateway._turns._waiters:
                     self._look_at(node, waiter)
         self._cluster.schedule.after(LOOK_SECONDS, self.look)
 
     def _look_at(self, node: SimulatedNode, waiter: Any) -> None:
-        _, *place, _ = decode_read(waiter.body)
+        _, *place, _ = decode_read(untagged(waiter.body))
         records = {record[0]: record for record in node.machine.inner.store.range(b"/r/", b"/r0").records}
         now_ms = round(1000 * (DATE + self._cluster.schedule.now)) * self._trusts_dates
         self._cluster.trace.counts[f"recipe {'slot' if place[1] else 'job'} awaited"] += 1

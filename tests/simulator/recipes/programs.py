@@ -16,7 +16,7 @@ from kvstore.client.ops.leases import grant_call, revoke_call
 from kvstore.client.ops.recipes import recipe_call
 from kvstore.client.steps import Ask, Begin, Finish, Send, Sleep, Steps
 from kvstore.errors import AssentError, LeaseNotFound, SpaceExceeded, UpgradeNeeded
-from kvstore.recipes.queue_claim import Claim
+from kvstore.recipes.queue_claim import Claim, Outcome
 from kvstore.recipes.semaphore import Slot
 from tests.kvstore.state_machine.recipes import recipe_log as make
 from tests.kvstore.state_machine.recipes.plain_recipes import BACK, DEAD, DONE, LATER, UNSEEN
@@ -57,6 +57,8 @@ class Sender(Process):
             )
         elif isinstance(step, Finish):
             step.begun(partial(self._on_end, steps))
+        elif isinstance(step, Ask) and step.timeout_seconds is None:
+            super()._carry_out(Ask(step.call, TIMEOUT_SECONDS), steps)
         else:
             super()._carry_out(Ask(step, TIMEOUT_SECONDS) if isinstance(step, Call) else step, steps)
 
@@ -85,7 +87,7 @@ def ask(command: make.Command) -> Steps[Any]:
 class Program:
     """Does one thing again and again, once the cluster has recipes. Owned by the workload."""
 
-    rest_seconds = 0.3
+    rest_seconds, version = 0.3, 6  # the cluster version that it needs
 
     def __init__(self, workload: Workload, process: Sender, judge: Any, rng: Random) -> None:
         self._workload, self._process, self._judge, self._rng = workload, process, judge, rng
@@ -101,7 +103,7 @@ class Program:
         while not self._workload.is_closing:
             self.pending = True
             try:
-                if self._model.version >= 6 and (outcome := (yield from self._act())):
+                if self._model.version >= self.version and (outcome := (yield from self._act())):
                     self._counts[f"recipe {outcome}"] += 1
                     self.served += 1
             except AssentError as error:
@@ -159,11 +161,11 @@ class Limited(Program):
 
 class Producer(Program):
     _judge: HoldJudge
-    rest_seconds = 0.5
+    rest_seconds = 0.7
 
     def _act(self) -> Steps[str]:
         rng = self._rng
-        values = [bytes(rng.choice([3, 300])) for _ in range(rng.choice([1, 1, 3]))]
+        values = [bytes(rng.choice([3, 300])) for _ in range(rng.choice([1, 3, 6]))]
         options = {"priority": rng.choice([1, 100]), "delay_ms": rng.choice([0, 0, 400])}
         once = rng.choice([b"", b"", b"mark"])
         _, is_new, ids = yield from ask(make.enqueue(*values, name=QUEUE, once=once, once_ms=2000, **options))
@@ -228,17 +230,19 @@ class Worker(Holder):
     def _hold(self, attempt: Attempt, lease: Lease, seconds_left: Callable[[], float]) -> Steps[str]:
         claim = Claim(QUEUE, b"", lease, TIMEOUT_SECONDS, joins=seconds_left() > 0, last=math.inf)
         yield from claim.wait_for_turn(seconds_left)
-        self._judge.enter(attempt, claim.job_id, 1)
+        self._judge.enter(attempt, claim.taken.id, 1)
         if not (yield from self._survives()):
             return "holder died"
         self._judge.leave(attempt)
         how = self._rng.choice([*[DONE] * 8, BACK, UNSEEN, LATER, LATER, DEAD])
         try:
-            was_held = yield from claim.finish(how, 300, "failed", TIMEOUT_SECONDS, ends_lease=how == DONE)
+            was_held = yield from claim.finish(
+                Outcome(how, 300, "failed"), TIMEOUT_SECONDS, ends_lease=how == DONE
+            )
         except AssentError:
-            self._judge.maybe_done.update([claim.job_id] * (how == DONE))
+            self._judge.maybe_done[claim.taken.id] += how == DONE
             raise
         if was_held and how == DONE:
-            self._judge.note_done(claim.job_id)
+            self._judge.note_done(claim.taken.id)
             return "job done"
         return "job not done" if was_held else "job lost"
