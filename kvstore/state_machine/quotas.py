@@ -6,7 +6,9 @@ be the same on all nodes.
 A worker has to claim a job before it can delete it, and to move a job that fails. So from cluster version 4
 on, two kinds of writes need no room. An *exempt key* is the only key of its lease, and is empty or has a
 small value under a lock's name; the bounds on leases bound such keys. A *move* makes only names longer.
-From version 7 on, a put with a TTL is never exempt, and the commands of workers ask no quota.
+From version 7 on, a put with a TTL is never exempt, and the commands of workers ask no quota. A writer
+could still repeat that without bound, by moving a key away from what it got without room. So a path that is
+far above its quota takes no moves, and no exempt keys of the keys' leases, whose number has no bound.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from kvstore.protocol.fields import KEY, VALUE
 from kvstore.protocol.key_paths import below
 from kvstore.protocol.leases import MAX_EXEMPT_BYTES, line_of_key
 from kvstore.protocol.limits import Bound, is_nearly_full
+from kvstore.protocol.recipes import is_keys_lease
 from kvstore.protocol.unpacking import error_result
 from kvstore.state_machine.rights import Rights, path_text
 from kvstore.store.quotas import Quota
@@ -100,6 +103,8 @@ def _is_exempt(store: Store, key: bytes, value: bytes, lease: int, removed: Coll
         return False
     if value and (len(value) > MAX_EXEMPT_BYTES or line_of_key(key, lease) is None):
         return False
+    if is_keys_lease(lease, store.revision) and store.quotas.far_exceeded(key):
+        return False
     return all(other == key or other in removed for other in store.leased_keys(lease))
 
 
@@ -113,6 +118,8 @@ def why_no_room_for_all(
         key, value, *_, lease = after
         if before is None and may_exempt and _is_exempt(store, key, value, lease, gone):
             may_exempt = False
+        elif before is None and (exceeded := store.quotas.far_exceeded(key)):
+            return _refusal(exceeded, len(key) + len(value), 1)
         else:
             changes += [(after, 1)] if before is None else [(before, -1), (after, 1)]
     growth: dict[Quota, tuple[int, int, int]] = {}

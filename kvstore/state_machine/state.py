@@ -43,6 +43,7 @@ class State:
         self.cluster_version = version
         self.sessions.has_reserve = version >= 3
         self.store.quotas.exempts_keys = version >= 4
+        self.store.quotas.has_ceilings = version >= 7
         self.sessions.keeps_checksums = version >= 5
 
     def rules(self) -> Rules:

@@ -17,6 +17,8 @@ class LeasedKeys(dict[int, Shard]):
     One dict for a million keys with a TTL would be rehashed in the same turn as that of their records.
     """
 
+    lease_count = 0
+
     def of(self, lease: int) -> Collection[bytes]:
         shard = self.get(lease >> _SHARD_BITS)
         return shard[lease] if shard and lease in shard else ()
@@ -25,6 +27,7 @@ class LeasedKeys(dict[int, Shard]):
         shard = self.setdefault(lease >> _SHARD_BITS, {})
         if lease not in shard:
             shard[lease] = (key,)
+            self.lease_count += 1
         elif isinstance(keys := shard[lease], tuple):
             shard[lease] = {*keys, key}
         else:
@@ -36,7 +39,9 @@ class LeasedKeys(dict[int, Shard]):
             return  # memory was damaged, which the fingerprint shows
         if isinstance(keys, set) and len(keys) > 1:
             keys.remove(key)
-        elif len(shard := self[lease >> _SHARD_BITS]) > 1:
+            return
+        self.lease_count -= 1
+        if len(shard := self[lease >> _SHARD_BITS]) > 1:
             del shard[lease]
         else:
             del self[lease >> _SHARD_BITS]

@@ -10,8 +10,13 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from kvstore.protocol.key_paths import below
+
+# By this much, a path may exceed its quota before it is *far above* it. Logged results depend on both.
+FAR_BYTES: Final = 64 << 20
+FAR_KEYS: Final = 1 << 16
 
 
 @dataclass(slots=True, eq=False)
@@ -39,6 +44,7 @@ class Quotas:
     def __init__(self, quotas: Iterable[Quota] = ()) -> None:
         self.by_path = {quota.path: quota for quota in quotas}
         self.exempts_keys = False  # True from cluster version 4 on: see state_machine/quotas.py
+        self.has_ceilings = False  # likewise from version 7 on
         self._arrange()
 
     def add(self, quota: Quota) -> None:
@@ -68,6 +74,13 @@ class Quotas:
     def of(self, key: bytes) -> list[Quota]:
         """Returns the quotas that a key counts for, in the same order on every node."""
         return self._covering[bisect_right(self._bounds, key)]
+
+    def far_exceeded(self, key: bytes) -> Quota | None:
+        """Returns a quota of this key that its path is far above."""
+        for each in self.of(key) if self.has_ceilings else ():
+            if 0 < each.max_bytes < each.size_bytes - FAR_BYTES or 0 < each.max_keys < each.keys - FAR_KEYS:
+                return each
+        return None
 
     def count(self, key: bytes, more_bytes: int, more_keys: int) -> None:
         """Notes that a key was put or deleted."""

@@ -55,8 +55,8 @@ class _Asked(NamedTuple):
 
 
 def _random_id() -> int:
-    """Returns an id above those that the cluster chooses, which JavaScript still reads exactly."""
-    return 1 << 52 | int.from_bytes(os.urandom(7)) >> 4
+    """Returns an id above those that the cluster chooses, and below those of the keys with a TTL."""
+    return 1 << 52 | int.from_bytes(os.urandom(6)) >> 1
 
 
 class SharedHold(ABC):

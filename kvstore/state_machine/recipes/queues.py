@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.base.codes import BAD_REQUEST, IGNORE_VALUE
 from kvstore.protocol import KeyValue, recipes
-from kvstore.protocol.fields import CREATE_REVISION, KEY, LEASE, VALUE, VERSION
+from kvstore.protocol.fields import CREATE_REVISION, KEY, LEASE, MOD_REVISION, VALUE, VERSION
 from kvstore.protocol.recipes import (
     CLAIM,
     SMALL_JOB_BYTES,
@@ -111,7 +111,10 @@ class Queues(Writer):
         joining = *operations, put(place, recipes.KNOWS_DELAYS, lease)
         ending = b"/takers/%x" % lease
         keys = store.leased_keys(lease) if store.quotas.by_path else ()
-        if sum(key.endswith(ending) for key in keys) < EXEMPT_PLACES:
+        has_few = sum(key.endswith(ending) for key in keys) < EXEMPT_PLACES
+        if has_few and not (
+            recipes.is_keys_lease(lease, store.revision) and store.quotas.far_exceeded(place)
+        ):
             self.step(*joining)
         else:
             self._commit(*joining)
@@ -167,16 +170,19 @@ class Queues(Writer):
         return record is not None and record[LEASE] == lease != 0 and record[CREATE_REVISION] == token
 
     def claimed(
-        self, names: QueueNames, lease: int, token: int, job_id: bytes
+        self, names: QueueNames, lease: int, token: int, job_id: bytes, revision: int
     ) -> tuple[int, bytes, bytes, int, bytes] | None:
         """Returns the token, and the job's id, value and attempt, and the note on its death.
 
-        Returns None if the job or this claim is gone.
+        Returns None if the job or this claim is gone. It shows nothing that was put after `revision`, because
+        nobody judges the rights of a retry.
         """
         store, job = self._state.store, names.jobs + job_id
         if (record := store.get(job)) is None or not self.holds(lease, job + CLAIM, token):
             return None
         why = store.get(names.why + job_id) if names.why in names.notes else None
+        if record[MOD_REVISION] > revision or (why and why[MOD_REVISION] > revision):
+            return None
         attempt, note = self._tried(names, job) + record[VERSION] - 1, why[VALUE] if why else b""
         return token, job_id, record[VALUE], attempt, note[:_MAX_NOTE_BYTES]
 

@@ -11,9 +11,9 @@ from heapq import merge
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from kvstore.base.codes import BAD_REQUEST, PUT, PUT_TTL
+from kvstore.base.codes import BAD_REQUEST, PUT, PUT_TTL, TOO_LARGE
 from kvstore.protocol import recipes
-from kvstore.protocol.fields import CREATE_REVISION, KEY, VALUE
+from kvstore.protocol.fields import CREATE_REVISION, KEY, LEASE, VALUE
 from kvstore.protocol.recipes import CLAIM, End, QueueNames, is_job_id
 from kvstore.protocol.transaction_encoding import has_duplicate_key
 from kvstore.protocol.unpacking import Refused, error_result
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 BATCH_BYTES: Final = MOVED_BYTES  # of the jobs that one WORK ends, and of those that it claims
 _KEYS: Final = 6  # the most that a step changes for one job
+TOO_MANY_CLAIMS: Final = error_result(TOO_LARGE, "the claims of this lease are too long for one answer")
 OWN_KEY: Final = error_result(BAD_REQUEST, "the writes of a job's end cannot put the keys of that job")
 
 
@@ -38,6 +39,11 @@ class Workers(Writer):
         """Returns the state, the token of the place or the new claims, the ends' results, and the new ids."""
         self._leases.require(lease)
         store, names, queues = self._state.store, QueueNames(name), self._queues
+        if (
+            sum(len(key) - len(name) for key in store.leased_keys(lease) if key.startswith(name))
+            > BATCH_BYTES
+        ):
+            raise Refused(TOO_MANY_CLAIMS)
         changes, ended = self._ends(names, lease, ends)
         moves: Operations = []
         jobs: list[bytes] = []
@@ -102,14 +108,22 @@ class Workers(Writer):
         return jobs
 
     def answer(
-        self, name: bytes, lease: int, state: int, token: int, ended: list[bool], ids: list[bytes]
+        self,
+        revision: int,
+        name: bytes,
+        lease: int,
+        state: int,
+        token: int,
+        ended: list[bool],
+        ids: list[bytes],
     ) -> tuple[Any, ...]:
         """Adds what the store has now to the result of work(): the new jobs, and all claims of the lease."""
         store, names = self._state.store, QueueNames(name)
-        jobs = [job for job_id in ids if (job := self._queues.claimed(names, lease, token, job_id))]
+        jobs = [job for job_id in ids if (job := self._queues.claimed(names, lease, token, job_id, revision))]
         claims = [
             (names.id_of(each[KEY].removesuffix(CLAIM)), each[CREATE_REVISION])
             for each in store.records_of(claims_of(store, names, lease))
+            if each[CREATE_REVISION] <= revision
         ]
         return state, 0 if ids else token, ended, jobs, claims
 
@@ -124,11 +138,13 @@ class Workers(Writer):
             return (False,)
         changes, _ = self._queues.ending(names, job, recipes.DONE, 0, "")
         granted: list[int] = []
+        kept = {lease for kind, _, _, lease, *_ in writes if kind == PUT}  # these do not end with their key
         try:
             for kind, key, *arguments in writes:
                 if kind == PUT_TTL:
                     value, ttl, flags = arguments
-                    granted.append(self._leases.grant_own(ttl, store.get(key)))
+                    replaced = None if (old := store.get(key)) is None or old[LEASE] in kept else old
+                    granted.append(self._leases.grant_own(ttl, replaced))
                     changes.append(put(key, value, granted[-1], flags))
                 else:
                     changes.append([kind, key, *arguments])

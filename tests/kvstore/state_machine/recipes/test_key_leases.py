@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from kvstore.base import codes
+from kvstore.client.locks import shared_hold
 from kvstore.protocol.history import version_body
 from kvstore.protocol.recipes import OWN_LEASES, SPARE_LEASES, first_spare_lease
+from kvstore.protocol.users import user_tag_of
 from kvstore.state_machine import lease_commands
 from tests.kvstore.state_machine.recipes.recipe_log import START_MS, RecipeLog, body_of, put_ttl
 from tests.kvstore.state_machine.transaction_log import put, written
@@ -123,3 +125,20 @@ def test_below_version_7_no_spare_lease_ends_with_its_key():
     assert log.put(b"/t", lease=lease)[1] == 2
     log.delete(b"/t")
     assert log.ids() == [lease]
+
+
+def test_a_user_cannot_grant_itself_any_number_of_keys_leases(three_leases, monkeypatch):
+    monkeypatch.setattr(lease_commands, "_FEW_LEASES", 2)
+    log, ids = RecipeLog(7), iter(SPARE_LEASES)
+    greedy, other = log.add("greedy", ALL), log.add("other", ALL)
+    for number in range(5):  # as an undo or a move does
+        log.do((codes.LEASE_GRANT, 10, lease := next(ids)), user=greedy)
+        log.put(b"/%d" % number, b"", lease=lease)
+    for each in log.restored(), log:
+        grants = [(greedy, lease) for lease in SPARE_LEASES[9:13]] + [(other, SPARE_LEASES[20])]
+        results = [each.one(user_tag_of(user) + body_of((*GRANT[:2], lease))) for user, lease in grants]
+        assert [code for code, *_ in results] == [codes.OK] * 3 + [codes.TOO_LARGE, codes.OK]
+
+
+def test_the_lease_of_a_lock_is_no_keys_lease_even_after_a_restore():
+    assert max(shared_hold._random_id() for _ in range(100)) < SPARE_LEASES.start

@@ -9,8 +9,10 @@ import pytest
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.protocol.command_checksum import command_checksum
-from kvstore.protocol.recipes import is_take, may_need_time
+from kvstore.protocol.recipes import SPARE_LEASES, is_take, may_need_time
+from kvstore.protocol.users import user_body
 from kvstore.state_machine.recipes import queues
+from kvstore.store import quotas
 from tests.harness.bodies import set_quota_body
 from tests.harness.counted_calls import lines_of
 from tests.kvstore.state_machine.recipes.plain_recipes import (
@@ -33,6 +35,7 @@ from tests.kvstore.state_machine.recipes.recipe_log import (
     take,
     work,
 )
+from tests.kvstore.state_machine.transaction_log import delete, put, written
 
 LARGE = bytes(600_000)
 PUT, DELETE, PUT_TTL = codes.PUT, codes.DELETE, codes.PUT_TTL
@@ -234,3 +237,72 @@ def test_a_take_does_not_read_what_a_bulk_producer_has_put_since_the_last():
         return lines_of(lambda: log.do(take(lease)))
 
     assert lines(40) < 2 * lines(4)
+
+
+def test_a_retry_shows_nothing_that_was_put_after_the_take():
+    """Its user may have lost the right to read that."""
+    log, lease, _ = began()
+    _, [first, second] = log.do(enqueue(b"a", b"b"))
+    header = session(log), 1, 1
+    log.do(work(lease, 2), header)
+    log.put(b"/q/jobs/" + first, b"secret")
+    log.put(b"/q/jobs/100-0-secret/claim", b"", lease=lease)
+    *_, jobs, claims = log.do(work(lease, 2), header)
+    assert ([job[1] for job in jobs], [claim[0] for claim in claims]) == ([second], [first, second])
+
+
+def test_a_lease_whose_claims_fit_no_answer_is_refused():
+    log, lease, _ = began()
+    for number in range(400):
+        log.put(b"/q/jobs/100-%x-%b/claim" % (number, b"n" * 4000), b"", lease=lease)
+    assert log.refused(work(lease, 0))[0] == codes.TOO_LARGE
+
+
+def test_a_lease_that_the_writes_keep_alive_makes_no_room_for_another():
+    log = RecipeLog()
+    user = log.add("web", (codes.READS | codes.WRITES, codes.KEY_RANGE, b"/", b"0"))
+    log.apply(user_body(0, 0, 0, codes.SET_LIMIT, "web", 2, 1))
+    log.do(enqueue(b"a"))
+    log.do(put_ttl(b"/k"), user=user)
+    _, token, job_id, *_ = log.do(take(lease := log.lease(user=user)), user=user)
+    again, keeping = (PUT_TTL, b"/k", b"", 9, 0), (PUT, b"/other", b"", log.lease_of(b"/k"), 0)
+    assert log.refused(done_with(lease, job_id, token, again, keeping), user)[0] == codes.TOO_LARGE
+    assert log.do(done_with(lease, job_id, token, again), user=user) == [True]
+
+
+def rename(log, old, new):
+    return log.one(written(then=[delete(old), put(new, b"")]))[0] == codes.OK
+
+
+def leave_a_note(log, lease, number):
+    _, token, job_id, *_ = log.do(take(lease))
+    log.do(finish(lease, token, DEAD))
+    return rename(log, b"/q/dead/jobs/" + job_id, b"/q/jobs/100-%x-" % number)
+
+
+def keep_an_exempt_key(log, lease, number):
+    log.do((PUT, b"/q/exempt", b"", lease, 0))
+    return rename(log, b"/q/exempt", b"/q/%d" % number)
+
+
+def use_another_keys_lease(log, _, number):
+    log.do((codes.LEASE_GRANT, 10, lease := SPARE_LEASES[number]))
+    return log.send((PUT, b"/q/%d" % number, b"", lease, 0))[0] == codes.OK
+
+
+def wait_with_another_keys_lease(log, _, number):
+    log.do((codes.LEASE_GRANT, 10, lease := SPARE_LEASES[number]))
+    return log.send(work(lease, 0, joins=1))[0] == codes.OK
+
+
+@pytest.mark.parametrize(
+    "grow", [leave_a_note, keep_an_exempt_key, use_another_keys_lease, wait_with_another_keys_lease]
+)
+def test_what_needs_no_room_cannot_grow_a_path_without_bound(monkeypatch, grow):
+    monkeypatch.setattr(quotas, "FAR_KEYS", 5)
+    log, lease, _ = began()
+    log.do(enqueue(b""))
+    log.apply(set_quota_body(0, 0, 0, b"/q", 0, 1))
+    assert not all(grow(log, lease, number) for number in range(20))
+    assert 6 < len(log.contents()) < 10
+    assert log.do((PUT, b"/q/lock", b"", log.lease(), 0)) == [None]
