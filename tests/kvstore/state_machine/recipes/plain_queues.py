@@ -49,16 +49,22 @@ class PlainQueues:
         }
 
     def repeated(self, operation, arguments, first):
-        """Returns the answer to a retry, given the first one. Its jobs are as the store has them now."""
+        """Returns the answer to a retry, given the first one. It has only the jobs and claims that are unchanged."""
         if first[0] != codes.OK or operation not in (codes.TAKE, codes.WORK):
             return first
         name, lease, *_ = arguments
+
+        def unchanged(job_id, token):
+            notes = [name + b"/jobs-why/" + job_id] * name.endswith(b"/dead")
+            records = filter(None, map(self._records.get, [name + b"/jobs/" + job_id, *notes]))
+            return all(record[3] <= first[1] for record in records) and self._held(name, lease, job_id, token)
+
         if operation == codes.WORK:
-            jobs = [job for token, job_id, *_ in first[5] if (job := self._held(name, lease, job_id, token))]
-            return [*first[:5], jobs, self._all_claims(name, lease)]
+            jobs = [job for token, job_id, *_ in first[5] if (job := unchanged(job_id, token))]
+            return [*first[:5], jobs, [each for each in self._all_claims(name, lease) if each[1] <= first[1]]]
         if first[2] in (NO_JOB, AGAIN):
             return first
-        job = self._held(name, lease, first[4], first[3])
+        job = unchanged(first[4], first[3])
         return [*first[:3], *job] if job else [*first[:2], AGAIN, 0]
 
     def _value(self, key):
