@@ -38,12 +38,12 @@ QUOTA_SECONDS = 0.8  # the mean time between two changes of the quotas
 class Programs:
     """Those of one cluster, with their judges, and an operator who sets quotas that are about full."""
 
-    def __init__(self, workload: Workload, rng: Random, *, trusts_dates: bool) -> None:
+    def __init__(self, workload: Workload, rng: Random, *, trusts_dates: bool, has_all: bool = False) -> None:
         cluster, model = self._cluster, self._model = workload.cluster, workload.oracles.model
         self._counter, self._holds = CounterJudge(model), HoldJudge(cluster, model)
         self._rates = RateJudge(cluster, model, trusts_dates=trusts_dates)
         self.clients = [JsonWorker(workload, self._holds, Random(rng.getrandbits(64)))]
-        for kinds in rng.choice([PROCESSES, QUEUE_ALONE]):
+        for kinds in PROCESSES if has_all else rng.choice([PROCESSES, QUEUE_ALONE]):
             process = Sender(workload, Random(rng.getrandbits(64)))
             for kind in kinds:
                 judge = {Adder: self._counter, Limited: self._rates}.get(kind, self._holds)
@@ -159,5 +159,6 @@ class SeededRecipeSimulation(Restoring):
             programs.check_end()
 
     def _new_group(self, era: Era) -> Programs:
-        self.trace.counts["recipe restored"] += era.restored_from in self._groups
-        return Programs(era.workload, self._own_rng, trusts_dates=False)
+        is_restored = era.restored_from in self._groups
+        self.trace.counts["recipe restored"] += is_restored
+        return Programs(era.workload, self._own_rng, trusts_dates=False, has_all=is_restored)
