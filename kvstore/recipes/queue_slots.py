@@ -104,9 +104,10 @@ class Threads(Slots):
 class Tasks(Slots):
     def start(self, job: WorkerJob) -> None:
         super().start(job)
-        asyncio.create_task(self._run(job), name="assent-job", eager_start=True)  # noqa: RUF006 (see `running`)
+        running = self._run(job, asyncio.current_task())
+        asyncio.create_task(running, name="assent-job", eager_start=True)  # noqa: RUF006 (see `running`)
 
-    async def _run(self, job: WorkerJob) -> None:
+    async def _run(self, job: WorkerJob, worker: asyncio.Task[Any] | None) -> None:
         task = self.running[job] = asyncio.current_task()
         assert task is not None
         job._held.cancel = task.cancel
@@ -116,6 +117,8 @@ class Tasks(Slots):
         except GeneratorExit:  # its event loop is closed
             raise
         except BaseException as error:
+            if worker is not None and worker.cancelling():  # with all tasks, at the end of asyncio.run()
+                job._held.lost.set()
             self._conclude(job, error)
             if ends_program(error):
                 raise

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 import os
 import time
+from asyncio import CancelledError
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -165,8 +166,7 @@ class Worker(Recipe[AnyClient], OfOneProcess):
         """Gives back the jobs that a stop has interrupted. Returns whether nothing is left to do."""
         if not self._is_stopping or (self._slots.running and not self._is_cut):
             return False
-        for claim in self._claims.values():
-            claim.end(_UNSEEN)
+        self._lose_claims("the worker has stopped")
         return not (self._outbox.claims or self._is_unsure) or self._seconds_to_leave() <= 0
 
     # -- the main steps ----------------------------------------------------------------------------------
@@ -174,9 +174,11 @@ class Worker(Recipe[AnyClient], OfOneProcess):
     def _run(self) -> Steps[None]:
         try:
             yield from self._serve()
-            if self._lease is not None:
-                with suppress(AssentError):
-                    yield from self._lease._revoke_within(_LEAVE_SECONDS)
+        except CancelledError:  # as at the end of asyncio.run(), which waits for this task
+            self._stop_at, self._is_cut = time.monotonic() - _CLEANUP_SECONDS, True
+            self._is_unsure = self._lease is not None
+            yield from self._serve()
+            raise
         except Exception as error:  # as when no thread can be started
             self._fail(error)
         finally:
@@ -197,17 +199,20 @@ class Worker(Recipe[AnyClient], OfOneProcess):
                 self._drop_lease("its lease has ended")
             except AssentError as error:
                 yield from self._recover(error)
+        if self._lease is not None:
+            with suppress(AssentError):
+                yield from self._lease._revoke_within(_LEAVE_SECONDS)
 
     def _step(self) -> Steps[None]:
         if (lease := self._lease) is not None and not lease.remaining():
             lease._stop()  # or a late renewal would keep the claims that it now loses
             self._lose_claims()
-            if (
-                self._outbox.claims or self._is_unsure
-            ):  # after an outage, the cluster may still have the lease
+            if self._outbox.claims or self._is_unsure:  # the cluster may still have the lease
                 yield from self._exchange(lease)
             else:
                 self._drop_lease("")
+        elif lease is None and self._outbox.claims:  # of a lease that has ended
+            self._drop_lease("")
         elif lease is None and self._wants_jobs():
             self._lease = yield Do(
                 partial(self._client.lease, self._queue._ttl_seconds, on_lost=self._on_lost)
@@ -247,6 +252,7 @@ class Worker(Recipe[AnyClient], OfOneProcess):
         ends = recipes.encode_ends((each.job_id, each.token, *each.outcome) for each in claims)
         make_call = partial(recipe_call, WORK, self._name, lease.id, count, int(count > 0), ends)
         seconds = max(lease.remaining(), self._client.lowlevel.timeout_seconds)
+        seconds = min(seconds, max(self._seconds_to_leave(), _PAUSE_SECONDS))
         try:
             result = yield from decided(make_call, seconds, version=recipes.WORKERS_VERSION)
         except AssentError as error:
@@ -308,9 +314,7 @@ class Worker(Recipe[AnyClient], OfOneProcess):
     def _recover(self, error: AssentError) -> Steps[None]:
         if is_outage(error) or isinstance(error, SessionExpired | SequenceForgotten):
             if self._is_stopping and not (self._outbox.claims or self._slots.running):
-                self._is_unsure = self._has_place = (
-                    False  # only the lease's end is left, which comes by itself
-                )
+                self._is_unsure = self._has_place = False  # the lease ends by itself
             yield Sleep(_PAUSE_SECONDS)
         elif isinstance(error, SpaceExceeded | TooManyLeases):  # ends alone are never refused for that
             if self._refusal != type(error).__name__:
@@ -338,14 +342,15 @@ class Worker(Recipe[AnyClient], OfOneProcess):
         self._wake.ring()
 
     def _lose_claims(self, reason: str = "") -> None:
+        """If the cluster still has the lease, then no job has made the worker stall, so no attempt counts."""
         for claim in [*self._claims.values()]:
-            if not claim.is_ending:
-                claim.lose(reason or claim.lease._why_lost)
+            if claim.is_ending:
+                claim.outcome_if_lost = claim.outcome_if_lost or _UNSEEN
+            else:
+                claim.take_away(reason or claim.lease._why_lost, _UNSEEN)
 
     def _drop_lease(self, reason: str) -> None:
         self._lose_claims(reason)
-        for claim in self._claims.values():
-            claim.begin_end()
         self._note_ends([False] * len(self._outbox.claims))
         if self._lease is not None:
             self._lease._give_up()

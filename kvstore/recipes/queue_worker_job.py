@@ -51,6 +51,7 @@ class SharedClaim:
         self.lost = outbox.wake.make_event()
         self.cancel: Callable[[], object] | None = None  # the task of its handler
         self.is_ending = False
+        self.outcome_if_lost: Outcome | None = None  # in case its end with writes is refused
         self.was_held: bool | None = None  # the answer to its end
         self.doubt: AssentError | None = None  # why its end may have been applied without an answer
 
@@ -74,6 +75,12 @@ class SharedClaim:
             self.outbox.claims.append(self)
         self.outbox.wake.ring()
         return True
+
+    def take_away(self, reason: str, outcome: Outcome) -> None:
+        """Ends the claim for a handler that may still run. The lease would renew it otherwise."""
+        self.outcome_if_lost = outcome
+        self.lose(reason)
+        self.end(outcome)
 
     def note_answer(self, was_held: bool) -> None:
         self.was_held = was_held
@@ -146,13 +153,15 @@ class WorkerJob(Job[AnyClient]):
             result = yield from decided(make_call, seconds, version=recipes.WORKERS_VERSION)
         except BaseException:
             claim.is_ending = False
+            if claim.outcome_if_lost is not None:
+                claim.end(claim.outcome_if_lost)
             raise
         was_held: bool = result[2]
         claim.was_held = was_held
         return was_held
 
     def _lose(self, reason: str) -> None:
-        self._held.lose(reason)
+        self._held.take_away(reason, self._after_failure(reason))
 
     def _end_claim(self) -> Steps[None]:
         self._limit.cancel()

@@ -231,7 +231,7 @@ TABLE = {
             "kvstore.protocol.recipes",
             "kvstore.base.codes",
         ),
-        PURE | {"os", "time"},
+        PURE | {"asyncio", "os", "time"},
     ),
     # A forked child has lines of its own.
     "kvstore/recipes/local_line.py": Room(

@@ -10,7 +10,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.base import codes
-from kvstore.client import Client, Operation
+from kvstore.client import AsyncClient, Client, Operation
 from kvstore.errors import ClientClosed, QuotaExceeded, TooLarge
 from kvstore.protocol.recipes import encode_ends
 from kvstore.recipes import Queue, QueueCounts, queue_slots, queue_worker
@@ -200,6 +200,47 @@ def test_a_worker_goes_on_with_a_new_lease(desk, client):
     worker.end(again := worker.next())
     assert again.attempt == 2
     counts_become(client, 0, 0, 0, 0)
+
+
+def test_an_outage_longer_than_the_lease_costs_no_attempt(desk, client):
+    Queue(client, "/q").put("job")
+    worker = desk(max_attempts=1)
+    job = worker.next()
+    job._held.lease._held.expires_at = 0.0  # the cluster gives its leases a grace
+    wait_for(job.lost.is_set)
+    worker.end(job)
+    assert worker.next().attempt == 1
+
+
+def test_a_limit_that_ends_during_a_refused_done_leaves_no_claim(client):
+    queue, jobs = Queue(client, "/q", max_seconds=60, max_attempts=1), queues.SimpleQueue()
+    queue.put("job")
+    with queue.work(lambda job: jobs.put(job) or job.lost.wait()):
+        job = jobs.get(timeout=WAIT_SECONDS)
+        done = job._delete((Operation.put("/result", ""),))
+        next(done)  # it is on its way
+        job.after_limit = lambda _: iter(())
+        client.lowlevel.run(job._end_late())
+        with pytest.raises(TooLarge):
+            done.throw(TooLarge("refused"))
+        counts_become(client, 0, 0, 0, 1)
+
+
+def test_the_end_of_an_event_loop_gives_its_jobs_back(client, cluster):
+    """So does a second Ctrl-C, after which asyncio.run() cancels all tasks at once."""
+
+    async def main():
+        has_begun = asyncio.Event()
+        queue = Queue(AsyncClient(cluster.endpoints), "/q")
+        workers.append(await queue.work(lambda job: has_begun.set() or asyncio.sleep(60)))
+        await has_begun.wait()
+
+    workers = []
+    Queue(client, "/q").put("job")
+    asyncio.run(main())
+    asyncio.run(workers[0]._client.close())
+    with Queue(client, "/q").take(wait_seconds=0) as job:
+        assert job.attempt == 1
 
 
 def test_a_job_that_takes_too_long_has_failed(desk, client):

@@ -49,7 +49,7 @@ class PlainQueues:
         }
 
     def repeated(self, operation, arguments, first):
-        """Returns the answer to a retry, given the first one. It has only the jobs and claims that are unchanged."""
+        """Returns the answer to a retry, given the first one. It has only what is unchanged."""
         if first[0] != codes.OK or operation not in (codes.TAKE, codes.WORK):
             return first
         name, lease, *_ = arguments
