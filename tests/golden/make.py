@@ -230,8 +230,7 @@ def make_backup(target: Path) -> dict[str, object]:
     }
 
 
-def make_state(target: Path) -> dict[str, object]:
-    """A snapshot of the store: users, records, deleted ones, leases, and sessions with their results."""
+def _log_with_users() -> Log:
     log, reads_and_writes = Log(), codes.READS | codes.WRITES
     for action, name, *arguments in (
         (codes.ADD_USER, "web"),
@@ -243,6 +242,12 @@ def make_state(target: Path) -> dict[str, object]:
         (codes.ADD_KEY, "all", b"host", b"k" * 32),
     ):
         log.apply(user_body(0, 0, 0, action, name, *arguments))
+    return log
+
+
+def make_state(target: Path) -> dict[str, object]:
+    """A snapshot of the store: users, records, deleted ones, leases, and sessions with their results."""
+    log = _log_with_users()
     mark = user_tag_of(log.machine.applied_index)
     first = log.open_session(b"nonce of session")
     log.put(b"a", b"1")
