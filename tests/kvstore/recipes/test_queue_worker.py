@@ -171,7 +171,7 @@ def test_a_refused_write_fails_only_its_own_job(desk, client, either):
         either.do(job.done, Operation.put(f"/results/{job.id}", job.value, ttl_seconds=60))
     for job in good, mended, failed:
         worker.end(job)
-    with Queue(client, "/app/q").dead.take() as job:
+    with Queue(client, "/app/q").dead.take(wait_seconds=WAIT_SECONDS) as job:
         assert job.id == failed.id and job.last_error.startswith("QuotaExceeded")
     assert client.prefix("/app/results/").count == 2 and not any(
         each.lost.is_set() for each in (good, mended)

@@ -212,6 +212,14 @@ def test_a_quota_counts_empty_keys_with_a_ttl(version, stored):
     assert sum(log.send(put_ttl(b"/seen/%d" % number, b""))[0] == codes.OK for number in range(3)) == stored
 
 
+def test_a_quota_counts_an_empty_result_with_a_ttl():
+    log, lease, [(token, job_id, *_)] = began(b"a")
+    log.put(b"/seen/0", b"")
+    log.apply(set_quota_body(0, 0, 0, b"/seen", 0, 1))
+    result = [PUT_TTL, b"/seen/1", b"", 60, 0]
+    assert log.refused(done_with(lease, job_id, token, result))[0] == codes.SPACE_EXCEEDED
+
+
 def test_the_note_of_a_mark_ends_with_its_job():
     log, lease, _ = began()
     _, [job] = log.do(enqueue(b"a", once=b"m", once_ms=1000))
