@@ -168,7 +168,6 @@ class Job(Held[AnyClient]):
 
     def _settle(self, kind: type[BaseException] | None, raised: tuple[Any, ...]) -> Steps[None]:
         """Deletes or delays the job at the end of its block."""
-        self._limit.cancel()
         if self._is_over or self._is_of_parent:
             return
         if kind is None and not self._refusal:
@@ -219,6 +218,7 @@ class Job(Held[AnyClient]):
     def __exit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         """Raises NotHeld if the claim was lost before the job was deleted."""
         try:
+            self._limit.cancel()
             try:
                 self._client.lowlevel.run(self._settle(kind, raised))
             except BaseException as error:
@@ -232,6 +232,7 @@ class Job(Held[AnyClient]):
 
     async def __aexit__(self, kind: type[BaseException] | None, *raised: Any) -> None:
         try:
+            self._limit.cancel()
             try:
                 await self._client.lowlevel.run(self._settle(kind, raised))
             except BaseException as error:

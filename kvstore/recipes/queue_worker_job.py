@@ -164,7 +164,7 @@ class WorkerJob(Job[AnyClient]):
         self._held.take_away(reason, self._after_failure(reason))
 
     def _end_claim(self) -> Steps[None]:
-        self._limit.cancel()
+        """The time limit goes on until the handler ends, for the sake of its slot."""
         if self._held.remaining():
             self._held.end(Outcome(recipes.BACK))
         yield from ()

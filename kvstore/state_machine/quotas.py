@@ -8,11 +8,13 @@ on, two kinds of writes need no room. An *exempt key* is the only key of its lea
 small value under a lock's name; the bounds on leases bound such keys. A *move* makes only names longer.
 From version 7 on, a put with a TTL is never exempt, and the commands of workers ask no quota. A writer
 could still repeat that without bound, by moving a key away from what it got without room. So a path that is
-far above its quota takes no moves, and no exempt keys of the keys' leases, whose number has no bound.
+far above its quota takes a new key only in place of much more, and no exempt key of a key's lease, since
+nothing bounds the number of those.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
@@ -32,6 +34,7 @@ from kvstore.store.store import Store
 from kvstore.store.versions import records_bytes
 
 COUNTED_KEYS: Final = 8192  # by one command: some milliseconds. The result of a logged command depends on it
+_LEFT_BYTES: Final = 32 << 10  # more than a moved job can leave behind in its claim and notes
 
 TOO_MANY: Final = error_result(TOO_LARGE, f"there are {MAX_QUOTAS} quotas, and cannot be more")
 
@@ -113,21 +116,24 @@ def why_no_room_for_all(
 ) -> bytes | None:
     """Does the same for a transaction, of which only the net effect counts."""
     changes = [(record, -1) for record in removed]
-    gone = {record[KEY] for record in removed}
+    gone, created = {record[KEY] for record in removed}, Counter[Quota]()
     for before, after in puts:
         key, value, *_, lease = after
         if before is None and may_exempt and _is_exempt(store, key, value, lease, gone):
             may_exempt = False
-        elif before is None and (exceeded := store.quotas.far_exceeded(key)):
-            return _refusal(exceeded, len(key) + len(value), 1)
+        elif before is None:
+            changes.append((after, 1))
+            created.update(store.quotas.far_exceeded(key))
         else:
-            changes += [(after, 1)] if before is None else [(before, -1), (after, 1)]
+            changes += (before, -1), (after, 1)
     growth: dict[Quota, tuple[int, int, int]] = {}
     for (key, value, *_), sign in changes:
         for quota in store.quotas.of(key):
             names, values, keys = growth.get(quota, (0, 0, 0))
             growth[quota] = names + sign * len(key), values + sign * len(value), keys + sign
     for quota, (names, values, keys) in growth.items():
+        if created[quota] and names + values + created[quota] * _LEFT_BYTES > 0:
+            return _refusal(quota, max(1, names + values), created[quota])
         is_move = store.quotas.exempts_keys and values <= 0 and keys <= 0
         if not is_move and (refusal := _refusal(quota, names + values, keys)):
             return refusal

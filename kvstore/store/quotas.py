@@ -37,6 +37,9 @@ class Quota:
     def lacks_keys(self, more_keys: int) -> bool:
         return more_keys > 0 and 0 < self.max_keys < self.keys + more_keys
 
+    def is_far_exceeded(self) -> bool:
+        return 0 < self.max_bytes < self.size_bytes - FAR_BYTES or 0 < self.max_keys < self.keys - FAR_KEYS
+
 
 class Quotas:
     """Owned by one store."""
@@ -75,12 +78,9 @@ class Quotas:
         """Returns the quotas that a key counts for, in the same order on every node."""
         return self._covering[bisect_right(self._bounds, key)]
 
-    def far_exceeded(self, key: bytes) -> Quota | None:
-        """Returns a quota of this key that its path is far above."""
-        for each in self.of(key) if self.has_ceilings else ():
-            if 0 < each.max_bytes < each.size_bytes - FAR_BYTES or 0 < each.max_keys < each.keys - FAR_KEYS:
-                return each
-        return None
+    def far_exceeded(self, key: bytes) -> list[Quota]:
+        """Returns the quotas of this key that their paths are far above."""
+        return [each for each in self.of(key) if each.is_far_exceeded()] if self.has_ceilings else []
 
     def count(self, key: bytes, more_bytes: int, more_keys: int) -> None:
         """Notes that a key was put or deleted."""

@@ -1,5 +1,6 @@
 // A worker: runs the jobs of a queue in its slots, gets a new lease after a loss, and drains when it stops.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { inspect } from "node:util";
 import { checkFields, checkOptions } from "./checks.js";
 import { AssentError, hasCode, naming } from "./errors.js";
@@ -15,6 +16,9 @@ import { warn } from "./warnings.js";
 const STOP_MS = 25_000; // within the 30 s after which Kubernetes kills a process
 const GRACE_MS = 3000; // for an aborted handler to end, and for the cluster to take back its job
 const PASSING = ["timeout", "outcome_unknown", "space_exceeded", "lease_not_found", "wrong_cluster"] as const;
+
+/** The attempt whose handler makes the present call. */
+const caller = new AsyncLocalStorage<object>();
 
 export interface WorkerRules<Bytes extends boolean> extends Rules<Bytes> {
   concurrency: number;
@@ -55,7 +59,7 @@ export class QueueWorker<Bytes extends boolean> implements Worker, Slots<Bytes> 
     if (timeoutMs !== 0) checkOptions({ timeoutMs }, "timeoutMs");
     this.#takeNoMore();
     this.#after(timeoutMs, () => this.#interrupt(new AssentError("aborted", "the worker has stopped")));
-    await this.#ended;
+    if (!this.#running.has(caller.getStore() as Attempt<Bytes>)) await this.#ended; // a handler would wait for itself
   }
 
   async wait(): Promise<void> {
@@ -85,16 +89,18 @@ export class QueueWorker<Bytes extends boolean> implements Worker, Slots<Bytes> 
       this.#free(attempt);
       resolve(undefined);
     };
-    attempt.run(position, this.handle).then(
-      () => {
-        free();
-        attempt.ended.catch((error) => this.#warn(attempt, "may run again", error));
-      },
-      (error) => {
-        free();
-        if (!isLate) this.#warn(attempt, attempt.wasLost ? "was interrupted" : "has failed", error);
-      },
-    );
+    attempt
+      .run(position, (job) => caller.run(attempt, this.handle, job))
+      .then(
+        () => {
+          free();
+          attempt.ended.catch((error) => this.#warn(attempt, "may run again", error));
+        },
+        (error) => {
+          free();
+          if (!isLate) this.#warn(attempt, attempt.wasLost ? "was interrupted" : "has failed", error);
+        },
+      );
   }
 
   bury(attempt: Attempt<Bytes>): void {

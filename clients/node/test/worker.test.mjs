@@ -104,6 +104,14 @@ test("stop leaves the line, lets a job finish, and at its timeout gives the othe
   assert.deepEqual([await attemptOf(client, "/stop"), await attemptOf(client, "/stop")], [1, 1]);
 });
 
+test("a handler that stops its worker does not wait for itself", async (t) => {
+  const client = await clientOf(t, cluster);
+  await fill(client, "/last", 2);
+  const worker = client.work("/last", () => worker.stop({ timeoutMs: 1000 }), LONG);
+  await worker.wait();
+  assert.equal((await keysOf(client, "/last/jobs/")).length, 1);
+});
+
 test("jobs that have not begun when the worker stops keep their attempts", async (t) => {
   const client = await clientOf(t, cluster);
   await fill(client, "/unbegun", 2);

@@ -232,7 +232,7 @@ def test_the_end_of_an_event_loop_gives_its_jobs_back(client, cluster):
     async def main():
         has_begun = asyncio.Event()
         queue = Queue(AsyncClient(cluster.endpoints), "/q")
-        workers.append(await queue.work(lambda job: has_begun.set() or asyncio.sleep(60)))
+        workers.append(await queue.work(lambda job: has_begun.set() or asyncio.Event().wait()))
         await has_begun.wait()
 
     workers = []
@@ -258,6 +258,15 @@ def test_as_many_threads_as_there_are_slots_may_hang_beside_them(client, monkeyp
         assert queue.counts() == QueueCounts(1, 0, 0, 2)
         may_end.set()
         wait_for(lambda: not queue.length())
+
+
+def test_a_thread_that_hangs_after_its_done_loses_its_slot(client, monkeypatch):
+    monkeypatch.setattr(queue_slots, "_OVERDUE_SECONDS", 0.01)
+    queue, may_end = Queue(client, "/q", max_seconds=0.3, retry_seconds=0), threading.Event()
+    queue.put("hangs", "next")
+    with queue.work(lambda job: job.done() or job.value == b"next" or may_end.wait()):
+        wait_for(lambda: not queue.length())
+        may_end.set()
 
 
 def test_a_job_whose_workers_have_died_is_buried_without_a_slot(desk, client):

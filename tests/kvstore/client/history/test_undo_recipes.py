@@ -51,14 +51,15 @@ def state(client):
 def test_an_undo_leaves_a_job_that_has_begun_and_its_mark(client, queue, value, stage, taken):
     revision = put(client, queue, value, once="a")
     plan = client.history.plan_undo(revision)
-    assert len(plan.changes) == 2
+    assert len(plan.changes) == 3  # the job, its mark, and its note of that
     job = queue.take()
     if stage != "at work":
         job.fail("again") if stage == "failed" else job.done()
     if taken == "before the plan":
         plan = client.history.plan_undo(revision)
         assert plan.changes == []
-        assert [each.code for each in plan.skipped] == ["job" if stage == "done" else "changed_since", "job"]
+        codes = ["job"] if stage == "done" else ["job", "changed_since"]
+        assert [each.code for each in plan.skipped] == [*codes, "job"]
     elif taken == "before its rest":
         plan = client.history.plan_rest(plan)
     before = state(client)

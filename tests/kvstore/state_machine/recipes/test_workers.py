@@ -314,3 +314,11 @@ def test_what_needs_no_room_cannot_grow_a_path_without_bound(monkeypatch, grow):
     assert not all(grow(log, lease, number) for number in range(20))
     assert 6 < len(log.contents()) < 10
     assert log.do((PUT, b"/q/lock", b"", log.lease(), 0)) == [None]
+
+
+def test_a_path_far_above_its_quota_lets_a_pointer_replace_a_large_value(monkeypatch):
+    monkeypatch.setattr(quotas, "FAR_BYTES", 5)
+    log = RecipeLog()
+    log.put(b"/q/large", LARGE)
+    log.apply(set_quota_body(0, 0, 0, b"/q", 1, 0))
+    assert rename(log, b"/q/large", b"/q/pointer") and not rename(log, b"/q/pointer", b"/q/other")
