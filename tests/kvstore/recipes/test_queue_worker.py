@@ -33,6 +33,7 @@ class Desk:
 
     def __init__(self, either, concurrency=1, path="", **options):
         self.either, self._begun, self._orders = either, queues.SimpleQueue(), {}
+        self._is_closed = False
         self.client = either.client()
         self.queue = Queue(self.client.under(path) if path else self.client, "/q", **options)
         handle = self._awaited if either.is_awaited else self._handle
@@ -41,7 +42,7 @@ class Desk:
     def _handle(self, job):
         self._orders[job] = orders = queues.SimpleQueue()
         self._begun.put(job)
-        if failure := orders.get(timeout=WAIT_SECONDS):
+        if not self._is_closed and (failure := orders.get(timeout=WAIT_SECONDS)):
             raise failure
 
     async def _awaited(self, job):
@@ -62,6 +63,7 @@ class Desk:
         self.either.do(self.worker.stop, wait_seconds=seconds)
 
     def close(self):
+        self._is_closed = True
         for job in [*self._orders]:
             self.end(job)
         self.stop()
