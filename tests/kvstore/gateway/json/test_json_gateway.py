@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from random import Random
 
 import msgpack
 import pytest
@@ -12,7 +13,7 @@ from kvstore.base.codes import USER_TAG
 from kvstore.gateway import pending_requests
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.connections import CLIENT_PORT, Forwarded, Returned
-from kvstore.gateway.json import operations
+from kvstore.gateway.json import operations, rendering
 from kvstore.gateway.json.answers import TURN_BYTES
 from kvstore.gateway.refusals import refusal_of_routing_id
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES
@@ -203,3 +204,10 @@ def test_a_node_that_does_not_serve_a_client_says_so_in_json():
     answers = map(json.loads, [around.happened[0][2], refusal_of_routing_id(frame)])
     ends = [(each["id"], each["error"], each["retry"]) for each in answers]
     assert ends == [(1, "not_member", True), (1, "bad_request", False)]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_long_text_is_escaped_as_a_short_one(seed, monkeypatch):
+    monkeypatch.setattr(rendering, "SLICE_BYTES", 3)
+    data = "".join(Random(seed).choices([*map(chr, range(130)), *'\\"é\u2028\U0001f600' * 9], k=500)).encode()
+    assert b"".join(rendering.long_text(data)) == rendering.text_of(data)
