@@ -15,7 +15,9 @@ from typing import Any, Final
 from kvstore.client.logger import client_log
 from kvstore.client.signals import ends_program
 from kvstore.client.steps import Steps
+from kvstore.protocol import recipes
 from kvstore.recipes.background_steps import Bell
+from kvstore.recipes.queue_claim import Outcome
 from kvstore.recipes.queue_worker_job import WorkerJob
 from kvstore.recipes.recipe_base import Deadline
 
@@ -111,19 +113,19 @@ class Tasks(Slots):
         task = self.running[job] = asyncio.current_task()
         assert task is not None
         job._held.cancel = task.cancel
+        failure = None
         try:
             result = self._handle(job)
             _check_finished(await result if isawaitable(result) else result)
         except GeneratorExit:  # its event loop is closed
             raise
         except BaseException as error:
-            if worker is not None and worker.cancelling():  # with all tasks, at the end of asyncio.run()
-                job._held.lost.set()
-            self._conclude(job, error)
-            if ends_program(error):
-                raise
-        else:
-            self._conclude(job, None)
+            failure = error
+        if task.cancelling() and worker is not None and worker.cancelling():  # as asyncio.run() ends
+            job._held.take_away("", Outcome(recipes.UNSEEN))
+        self._conclude(job, failure)
+        if failure is not None and ends_program(failure):
+            raise failure
 
 
 def _check_finished(result: object) -> None:

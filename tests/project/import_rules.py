@@ -220,7 +220,8 @@ TABLE = {
         ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
     ),
     "kvstore/recipes/queue_slots.py": Room(
-        ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "inspect", "queue", "threading"}
+        ("kvstore.client", "kvstore.recipes", "kvstore.protocol.recipes"),
+        PURE | {"asyncio", "inspect", "queue", "threading"},
     ),
     # A forked child has no worker.
     "kvstore/recipes/queue_worker.py": Room(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import queue as queues
 import threading
+from contextlib import suppress
 
 import pytest
 
@@ -15,7 +16,7 @@ from kvstore.errors import ClientClosed, QuotaExceeded, TooLarge
 from kvstore.protocol.recipes import encode_ends
 from kvstore.recipes import Queue, QueueCounts, queue_slots, queue_worker
 from kvstore.state_machine.recipes import jobs
-from tests.harness.waiting import wait_for
+from tests.harness.waiting import until, wait_for
 from tests.kvstore.client.fake_server import Plan
 from tests.kvstore.recipes.either_client import WAIT_SECONDS
 
@@ -228,21 +229,45 @@ def test_a_limit_that_ends_during_a_refused_done_leaves_no_claim(client):
         counts_become(client, 0, 0, 0, 1)
 
 
-def test_the_end_of_an_event_loop_gives_its_jobs_back(client, cluster):
-    """So does a second Ctrl-C, after which asyncio.run() cancels all tasks at once."""
+@pytest.mark.parametrize("swallowed", [(), (asyncio.CancelledError,)], ids=["raises", "returns"])
+def test_the_end_of_an_event_loop_gives_its_jobs_back(client, cluster, swallowed):
+    """So does a second Ctrl-C, after which asyncio.run() cancels all tasks at once, in any order."""
+    own, begun, queue = AsyncClient(cluster.endpoints), [], Queue(client, "/q")
+
+    async def handle(job):
+        begun.append(job)
+        with suppress(*swallowed):
+            await asyncio.Event().wait()
 
     async def main():
-        has_begun = asyncio.Event()
-        queue = Queue(AsyncClient(cluster.endpoints), "/q")
-        workers.append(await queue.work(lambda job: has_begun.set() or asyncio.Event().wait()))
-        await has_begun.wait()
+        await Queue(own, "/q").work(handle, concurrency=20)
+        await until(lambda: len(begun) == 20)
 
-    workers = []
-    Queue(client, "/q").put("job")
+    queue.put(*["job"] * 20)
     asyncio.run(main())
-    asyncio.run(workers[0]._client.close())
-    with Queue(client, "/q").take(wait_seconds=0) as job:
-        assert job.attempt == 1
+    asyncio.run(own.close())
+    for _ in range(20):
+        with queue.take(wait_seconds=0) as job:
+            assert job.attempt == 1
+
+
+def test_a_job_that_fails_just_as_a_timeout_of_the_worker_ends_has_failed(client, cluster):
+    """asyncio.timeout() cancels the worker's task for a moment."""
+
+    async def main():
+        async def handle(job):
+            await asyncio.sleep(0)
+            worker._main._task.cancelling = lambda: 1
+            asyncio.get_running_loop().call_soon(delattr, worker._main._task, "cancelling")
+            raise KeyError
+
+        async with AsyncClient(cluster.endpoints) as own:
+            queue = Queue(own, "/q", max_attempts=1)
+            async with queue.work(handle) as worker:
+                await queue.put("job")
+                await until(lambda: Queue(client, "/q").counts().dead)
+
+    asyncio.run(main())
 
 
 def test_a_job_that_takes_too_long_has_failed(desk, client):

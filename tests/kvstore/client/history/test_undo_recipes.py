@@ -80,6 +80,12 @@ def test_an_undo_takes_a_waiting_job_back_with_its_mark(client, queue, value, de
     assert state(client) == before
 
 
+def test_an_undo_of_a_marked_jobs_end_changes_nothing(client, queue):
+    queue.put("job", once="a")
+    queue.take().done()
+    assert client.history.plan_undo(client.prefix("/q/").revision).changes == []
+
+
 @of_each_size
 def test_a_forced_undo_deletes_a_job_at_work(client, queue, value):
     revision = put(client, queue, value, once="a")
