@@ -116,7 +116,7 @@ def test_the_end_of_a_job_waits_for_the_cluster(either, cluster, other):
 
 
 def test_a_worker_behind_a_killed_one_finds_a_job(either, other, monkeypatch):
-    monkeypatch.setattr("kvstore.recipes.queue._STALL_SECONDS", 0.05, raising=False)
+    monkeypatch.setattr("kvstore.recipes.queue_claim._STALL_MS", 50)
     lease = other.grant_lease(600).id
     other.put(f"/it/takers/{lease:x}", "delays", lease=lease)
     waiting = either.begin(WAITS["queue"], client := either.client(), "/it", 600)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import queue as queues
 import threading
@@ -408,3 +409,17 @@ def test_a_closed_client_ends_its_worker(desk, client, either):
 def test_wrong_arguments_start_nothing(client, handle, concurrency):
     with pytest.raises((TypeError, ValueError), match=r"handle|concurrency"):
         Queue(client, "/q").work(handle, concurrency=concurrency)
+
+
+def test_a_signal_that_wakes_no_thread_ends_the_wait_all_the_same(client):
+    """So it is with one that comes just before the main thread falls asleep."""
+    with Queue(client, "/q").work(print) as worker:
+        timers = [threading.Timer(0.1, _thread.interrupt_main), threading.Timer(WAIT_SECONDS, worker.stop)]
+        with pytest.raises(KeyboardInterrupt):
+            for timer in timers:
+                timer.start()
+            worker.wait()
+        for timer in timers:
+            timer.cancel()
+            timer.join()
+        assert not worker._is_stopping
