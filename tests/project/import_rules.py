@@ -385,6 +385,17 @@ TABLE = {
         ("assentd",), PURE | {"asyncio", "os", "pathlib", "pytest", "sys", "tempfile", "warnings"}
     ),
     "assentd/namesakes.py": Room((), PURE | {"builtins", "importlib", "os", "sys"}),
+    "assentd/django": Room(
+        (
+            "assentd.django",
+            "kvstore.client",
+            "kvstore.errors",
+            "kvstore.protocol",
+            "kvstore.recipes",
+            "kvstore.testing",
+        ),
+        ANYTHING | {"asgiref", "django", "site"},
+    ),
     "kvstore/__init__.py": Room(("assentd.namesakes",)),
     "assentd": Room(
         (
