@@ -396,6 +396,10 @@ TABLE = {
         ),
         ANYTHING | {"asgiref", "django", "site"},
     ),
+    "assentd/django/management": Room(()),
+    "assentd/django/management/commands": Room(
+        ("assentd.django", "kvstore.client", "kvstore.errors", "kvstore.recipes"), ANYTHING | {"django"}
+    ),
     "kvstore/__init__.py": Room(("assentd.namesakes",)),
     "assentd": Room(
         (
