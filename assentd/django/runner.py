@@ -26,10 +26,10 @@ from django.utils.crypto import get_random_string
 from django.utils.json import normalize_json
 
 from assentd.django.backend import Backend
-from assentd.django.lookup import find_task, stand_in
+from assentd.django.lookup import find_task, loaded_task, stand_in
 from assentd.django.options import WEEK_SECONDS
 from assentd.django.records import FAILED, READY, RUNNING, SUCCESSFUL, Record, TaskInterrupted, stamp, to_json
-from kvstore.client import Client, Operation
+from kvstore.client import Client, Compare, Operation
 from kvstore.client.errors import ConditionFailed, NotHeld, is_outage
 from kvstore.errors import AssentError, MaybeApplied, SpaceExceeded, TooLarge, TooManyLeases
 from kvstore.recipes import Job
@@ -78,12 +78,27 @@ class Attempt:
     def __init__(self, runner: Runner, job: Job[Client], record: Record) -> None:
         self._runner, self._job, self._record = runner, job, record
         self._backend, self._options = runner.backend, runner.backend.config
-        self._key, self._task = runner.backend.result_key(record.id), stand_in(record.task)
+        self._key = runner.backend.result_key(record.id)
+        self._task: Task | None = None  # once it is found
 
     def go(self) -> None:
-        if stored := self._persist(lambda: self._runner.client.get(self._key)):
-            self._record = Record.decode(stored.value)
-        record, job = self._record, self._job
+        """Most tasks have no record yet, so a write that assumes this saves them a read."""
+        if self._job.attempt == 1 and (task := loaded_task(self._record.task)):
+            self._task = task
+            self._note_start()
+            try:
+                self._save(Compare.is_absent(self._key))
+            except AssentError:
+                pass
+            else:
+                self._run()
+                return
+        self._resume()
+
+    def _resume(self) -> None:
+        job = self._job
+        stored = self._persist(lambda: self._runner.client.get(self._key))
+        record = self._record = Record.decode((stored or job).value)
         if record.is_finished:  # an import has brought the job back
             self._persist(job.done, Operation.delete(self._backend.mark_key(record.id)))
             return
@@ -99,10 +114,10 @@ class Attempt:
         if left <= 0:
             self._fail(None)
         elif left > 1 or not record.interruptions:
-            self._run()
+            self._start()
         elif self._runner.last_attempt.acquire(blocking=False):
             try:
-                self._run()
+                self._start()
             finally:
                 self._runner.last_attempt.release()
         else:
@@ -124,14 +139,20 @@ class Attempt:
         record.unknown_since = None
         return True
 
-    def _run(self) -> None:
+    def _note_start(self) -> None:
         record = self._record
         record.status, record.last_attempted_at = RUNNING, stamp()
         record.started_at = record.started_at or record.last_attempted_at
         record.worker_ids.append(self._runner.worker_id)
+
+    def _start(self) -> None:
+        self._note_start()
         with suppress(*_NO_ROOM, TooLarge):  # only the ends of tasks can make room
             self._persist(self._save, awaits_room=False)
-        result = self._result()
+        self._run()
+
+    def _run(self) -> None:
+        record, result = self._record, self._result()
         task_started.send_robust(type(self._backend), task_result=result)
         try:
             to_json(value := normalize_json(self._call(result)))
@@ -158,16 +179,16 @@ class Attempt:
         return task.call(*args, **result.kwargs)
 
     def _result(self) -> TaskResult:
-        return self._record.result(self._task, self._backend.alias)
+        return self._record.result(self._task or stand_in(self._record.task), self._backend.alias)
 
     # -- writes ------------------------------------------------------------------------------------------
 
-    def _save(self) -> None:
+    def _save(self, *when: Compare) -> None:
         """Stores a task that has not finished. Its key expires only in case its job is cancelled."""
         self._record.job_attempt = self._job.attempt
         seconds = max(self._options.result_seconds, WEEK_SECONDS)
         self._runner.client.put(
-            self._key, self._record.encode(), ttl_seconds=seconds, when=self._job.is_held()
+            self._key, self._record.encode(), ttl_seconds=seconds, when=(self._job.is_held(), *when)
         )
 
     def _postpone(self, seconds: float) -> None:

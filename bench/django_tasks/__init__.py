@@ -1,0 +1,1 @@
+"""The benchmark of Django's tasks. `__main__.py` has its method."""
