@@ -1,7 +1,7 @@
 """All paths of `assent http`, and what they answer. Those about the store are in `access.py`.
 
 /metrics, /livez, /readyz and /healthz are about the node at the first endpoint. The page at / is about all
-nodes, and /metrics/jobs about the scheduled jobs of the cluster.
+nodes, and /metrics/jobs about the schedules and queues of the cluster.
 """
 
 from __future__ import annotations
@@ -24,10 +24,8 @@ from kvstore.http.monitor import prometheus
 from kvstore.http.monitor.health import APPLIED_SECONDS, Check, liveness, readiness, report
 from kvstore.http.monitor.observer import Observer
 from kvstore.http.ui.access import Access, Policy
-from kvstore.http.ui.jobs import metrics_of
+from kvstore.http.ui.job_series import JobSeries
 from kvstore.http.ui.overview_data import overview
-from kvstore.http.ui.shared_readings import SharedReading
-from kvstore.recipes import Jobs, JobStatus
 
 PAGE: Final = Path(__file__).with_name("ui") / "page"
 SCRAPE_SECONDS: Final = 2.0  # how long a node may take to return its metrics
@@ -56,10 +54,9 @@ class App:
         self._client = client
         self._endpoint = endpoints[0]
         self._is_beside = is_beside
-        self._names_jobs = not (closed_because or has_login)
         self._hides_users = hides_users
         self._has_keys = bool(user)
-        self._jobs = SharedReading[list[JobStatus]](Jobs(client).list)
+        self._jobs = JobSeries(client, user, with_names=not (closed_because or has_login))
         self.observer = Observer(client, endpoints)
         policy = Policy(closed_because, has_login, may_edit, needs_https)
         self._access = Access(client, self.observer, user, policy)
@@ -84,18 +81,14 @@ class App:
 
     async def _only_jobs(self, _: Request) -> Response:
         try:
-            return _series(prometheus.text_of_jobs(await self._of_jobs()))
+            return _series(prometheus.text_of_jobs(await self._jobs.values()))
         except AssentError as error:
             return PlainTextResponse(f"the jobs cannot be read: {error}\n", 503)
-
-    async def _of_jobs(self) -> dict[str, Any]:
-        jobs, _ = await self._jobs.result()
-        return metrics_of(jobs, with_names=self._names_jobs)
 
     async def _of_jobs_if_open(self) -> dict[str, Any]:
         """A node's own key may read nothing, and each attempt would be a line in the audit log."""
         with suppress(AssentError):
-            return {} if self._has_keys else await self._of_jobs()
+            return {} if self._has_keys else await self._jobs.values()
         return {}
 
     async def _of_node(self) -> dict[str, Any] | None:

@@ -6,7 +6,7 @@ one page, so the memory does not grow with the number of jobs.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -19,10 +19,11 @@ from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, TooLarge
 from kvstore.protocol.recipes import CLAIM, IDLE_LEASES, QueueNames, death_of, is_job_id
-from kvstore.recipes.queue_keys import MAX_JOB_BYTES, QueueKeys
+from kvstore.recipes.job_search import Scope, Search
+from kvstore.recipes.queue_counts import count
+from kvstore.recipes.queue_keys import MAX_JOB_BYTES
 from kvstore.recipes.recipe_base import commit, read
 
-PAGE_NAMES: Final = 5000  # of one read in the search for queues
 PAGE_JOBS: Final = 50  # a transaction has two reads for each, or one move
 MAX_LEFT: Final = 1000  # jobs that a retry names as left; it counts all
 
@@ -32,22 +33,18 @@ NOT_DEAD: Final = "is no dead job of this queue"
 IN_QUEUE: Final = "is in the queue already"
 TOO_LARGE: Final = "is too large to be moved: take it from the queue of dead jobs"
 
-# Shown when a user's rights limit the search for all queues to those below "/".
-ONLY_PATHS: Final = (
-    "only the keys below / were searched. The right to read all keys also finds queues without a first slash"
-)
-
 _MOVE_KEYS: Final = 12  # how often the move of a job names a key of that job
 
 
 class QueueRow(NamedTuple):
-    """How many jobs a queue has in each state."""
+    """How many jobs a queue has in each state, and the longest wait of a waiting one."""
 
     name: bytes
     waiting: int
     delayed: int
     claimed: int
     dead: int
+    oldest_seconds: float
 
 
 class DeadJob(NamedTuple):
@@ -87,45 +84,21 @@ def is_shared_lease(lease: int) -> bool:
     return lease in IDLE_LEASES
 
 
-def list_queues(path: bytes, most: int) -> Steps[tuple[list[QueueRow], bool]]:
-    """Returns up to `most` queues at and below a path, and whether there are more.
-
-    An empty path stands for all keys, also those without a first slash. A queue without jobs has no keys.
-    """
-    names = yield from _names(path.rstrip(b"/") + b"/" if path else b"", most)
-    rows = []
-    for name in sorted(names)[:most]:
-        counts = yield from QueueKeys(name).count()
-        rows.append(QueueRow(name, counts.free, counts.delayed, counts.taken, counts.dead))
-    return rows, len(names) > most
+def list_queues(scope: Scope, most: int) -> Steps[tuple[list[QueueRow], bool]]:
+    """Returns up to `most` queues, and whether there are more. A queue without jobs has no keys."""
+    search = Search(scope, for_schedules=False)
+    while not search.is_done and len(search.queues) <= most:
+        yield from search.step()
+    return (yield from rows_of(sorted(search.queues)[:most])), len(search.queues) > most
 
 
-def _names(prefix: bytes, most: int) -> Steps[set[bytes]]:
-    """Reads the names of all keys with a prefix, but of each folder of jobs only the first."""
-    (start, end), names = kv.key_prefix(prefix), set[bytes]()
-    while len(names) <= most:
-        call = kv.range_call((start, end), "linearizable", limit=PAGE_NAMES, keys_only=True, uncounted=True)
-        page: RangeResult = yield call
-        found = {_queue_of(item.key) for item in page.items if b"/jobs" in item.key}
-        names.update(_owner(name, prefix) for name in found if name and (name + b"/").startswith(prefix))
-        if not page.more:
-            break
-        last = page.items[-1].key
-        # The name of a job begins with a digit, and a colon sorts after those.
-        start = last.rpartition(b"/")[0] + b"/:" if _queue_of(last) else last + b"\0"
-    return names
-
-
-def _queue_of(key: bytes) -> bytes:
-    """Returns the name of the queue of which this key is a job. Empty: it is no job."""
-    name = key.rpartition(b"/")[0].rpartition(b"/")[0]
-    return name if _id_of(QueueNames(name), key) else b""
-
-
-def _owner(name: bytes, prefix: bytes) -> bytes:
-    """The dead jobs are a queue, too, but count for the queue in which they died."""
-    owner = name.removesuffix(b"/dead")
-    return owner if owner and (owner + b"/").startswith(prefix) else name
+def rows_of(names: Iterable[bytes], *, leaps: bool = False) -> Steps[list[QueueRow]]:
+    """Counts the jobs of these queues. `leaps` is as for count()."""
+    rows, now_ms = [], (yield kv.status_call()).clock_ms
+    for name in names:
+        jobs = yield from count(QueueNames(name), now_ms=now_ms, leaps=leaps)
+        rows.append(QueueRow(name, jobs.free, jobs.delayed, jobs.taken, jobs.dead, jobs.oldest_seconds))
+    return rows
 
 
 def _id_of(queue: QueueNames, key: bytes) -> bytes:

@@ -34,7 +34,10 @@ spec:
   {{- /* Targets that the operator adds have other jobs, and outside of Kubernetes no namespace. */}}
   {{- $near := printf `namespace=~"%s|"` .Release.Namespace }}
   {{- $withJobs := printf `job=~"%s|assent-jobs",%s` $job $near }}
-  {{- $selectors := dict "AssentMemberDown" $withJobs "AssentJobOverdue" $withJobs "AssentBackupTooOld" $near }}
+  {{- $selectors := dict "AssentMemberDown" $withJobs "AssentBackupTooOld" $near }}
+  {{- range list "AssentJobOverdue" "AssentJobWaitsLong" "AssentJobsDead" "AssentJobsUnwatched" }}
+  {{- $_ := set $selectors . $withJobs }}
+  {{- end }}
   {{- $rules := .Files.Get "files/alerts.yml" | fromYaml }}
   {{- range $rules.groups }}
   {{- range .rules }}

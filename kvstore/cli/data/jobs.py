@@ -15,10 +15,11 @@ from kvstore.cli import ListsByDefault, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
 from kvstore.cli.times import format_time
-from kvstore.errors import PermissionDenied
 
 if TYPE_CHECKING:
+    from kvstore.client import Client
     from kvstore.recipes import JobStatus
+    from kvstore.recipes.job_search import Scope
 
 _HEADER = ("JOB", "SCHEDULE", "NEXT", "LAST", "OUTCOME", "SECONDS", "WORKER")
 
@@ -34,21 +35,20 @@ def jobs() -> None:
 @jobs.command("list")
 @click.argument("path", required=False)
 @click.pass_obj
-def list_jobs(invocation: Invocation, path: str | None) -> None:
+def show_jobs(invocation: Invocation, path: str | None) -> None:
     """Show the next and the last run of each job below PATH.
 
-    Without PATH, it reads the names of all keys to find the jobs.
+    Without PATH, it reads the names of all keys that you may read.
     """
-    from kvstore.recipes import Jobs
+    from kvstore.recipes.schedules.jobs import list_jobs
+    from kvstore.recipes.schedules.keys import job_path
 
+    given = key_bytes(path or "")
     with invocation.client() as client:
-        try:
-            found = Jobs(client, key_bytes(path or "/")).list()
-        except PermissionDenied:
-            if path:
-                raise
-            output.say("assent: you may not read all keys, so this is about /jobs: give a PATH for others")
-            found = Jobs(client).list()
+        scope = searched(invocation, client, job_path(given) if given.strip(b"/") else given)
+        found = client.lowlevel.run(list_jobs(scope))
+    if not path and (caveat := scope.caveat(of_paths=True)):
+        output.say(f"assent: {caveat}")
     if invocation.write_out == "json":
         output.write_json({"jobs": [job.as_json() for job in found]})
     elif not found:
@@ -58,6 +58,15 @@ def list_jobs(invocation: Invocation, path: str | None) -> None:
             output.write_line(*(" ".join(cell.split()).encode(errors="replace") for cell in _row(job)))
     else:
         output.write_table(_HEADER, [_row(job) for job in found])
+
+
+def searched(invocation: Invocation, client: Client, path: bytes) -> Scope:
+    """Returns the keys below a path, or without one those that the user may read."""
+    from kvstore.recipes.job_search import below, own_scope
+
+    if path:
+        return below(path)
+    return client.lowlevel.run(own_scope(invocation.keys.name if invocation.keys else ""))
 
 
 def _row(job: JobStatus) -> tuple[str, ...]:

@@ -5,17 +5,23 @@ Knows the upkeep of queues and how results are written.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import click
 
+from kvstore.base.durations import format_duration
 from kvstore.cli import ListsByDefault, exit_codes, output
+from kvstore.cli.data.jobs import searched
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import Duration
-from kvstore.errors import PermissionDenied
 from kvstore.protocol.recipes import MAX_PRIORITY
 from kvstore.system.this_system import bytes_of
+
+if TYPE_CHECKING:
+    from kvstore.recipes.queue_upkeep import QueueRow
 
 MAX_QUEUES = 10_000  # of one list
 _TABLE_ROWS = 1000  # a table needs all of its rows at once, so further rows begin another table
@@ -36,26 +42,25 @@ def queue() -> None:
 def list_queues(invocation: Invocation, path: str | None) -> None:
     """Show how many jobs of each queue below PATH are waiting, delayed, claimed and dead.
 
-    It reads the names of all keys below PATH, or without PATH of all keys. An empty queue is not listed.
+    A terminal, a table and JSON also show the longest wait. It reads the names of all keys below PATH, or of
+    all that you may read. An empty queue is not listed.
     """
     from kvstore.recipes import queue_upkeep
 
     with invocation.client() as client:
-        try:
-            rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(key_bytes(path or ""), MAX_QUEUES))
-        except PermissionDenied:
-            if path:
-                raise
-            path = "/"
-            rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(b"/", MAX_QUEUES))
-            output.say(f"assent: {queue_upkeep.ONLY_PATHS}")
+        scope = searched(invocation, client, key_bytes(path or ""))
+        rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(scope, MAX_QUEUES))
+    if not path and (caveat := scope.caveat()):
+        output.say(f"assent: {caveat}")
     if invocation.write_out == "json":
         output.write_json({"queues": [row._asdict() | {"name": output.json_bytes(row.name)} for row in rows]})
     elif not rows:
         output.say("assent: no queue has jobs" + (f" below {path}" if path else ""))
     else:
-        cells = [(name, *(b"%d" % count for count in counts)) for name, *counts in rows]
-        _write(invocation, ("QUEUE", "WAITING", "DELAYED", "CLAIMED", "DEAD"), cells)
+        header = "QUEUE", "WAITING", "DELAYED", "CLAIMED", "DEAD", "OLDEST"
+        # In a pipe, a shell's `read` would take a further column for a part of the last one.
+        width = len(header) - (invocation.write_out != "table" and not sys.stdout.isatty())
+        _write(invocation, header, [_cells(row)[:width] for row in rows])
     if is_cut:
         output.say(f"assent: these are only {MAX_QUEUES} of the queues: give a longer PATH")
         raise click.exceptions.Exit(exit_codes.REFUSED)
@@ -179,6 +184,12 @@ def retry(invocation: Invocation, name: str, ids: tuple[str, ...], is_all: bool)
     if retried.left:
         is_unknown = set(retried.left.values()) == {queue_upkeep.NOT_DEAD}
         raise click.exceptions.Exit(exit_codes.KEY_NOT_FOUND if is_unknown else exit_codes.REFUSED)
+
+
+def _cells(row: QueueRow) -> tuple[bytes, ...]:
+    counts = row.waiting, row.delayed, row.claimed, row.dead
+    oldest = format_duration(int(row.oldest_seconds)) if row.waiting else "-"
+    return row.name, *(b"%d" % count for count in counts), oldest.encode()
 
 
 def _name(text: str) -> bytes:

@@ -90,7 +90,7 @@ def http(ctx: click.Context, /, log_format: str, log_level: str, **flags: Any) -
     /              the web UI, for a browser
     /metrics       what the node at the first endpoint has measured, for
                    Prometheus. assent_up is 0 if it does not answer
-    /metrics/jobs  only the metrics of scheduled jobs; 503 if they cannot be read
+    /metrics/jobs  only those of schedules and queues; 503 if they cannot be read
     /livez         200 if that node starts, or has answered within 10 s.
                    Otherwise 503: it should be restarted
     /readyz        200 if it is a member, is not fenced, knows a leader, and has

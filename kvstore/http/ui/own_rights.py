@@ -15,6 +15,7 @@ from kvstore.client.ops.kv import key_prefix, range_call
 from kvstore.client.ops.users import EVERYTHING, OPERATION, users_call
 from kvstore.http.ui.answers import text_of
 from kvstore.http.ui.lease_listing import Reading, list_leases
+from kvstore.recipes.job_search import EVERYWHERE, Scope, own_scope, scope_of
 
 UNKNOWN_PATHS: Final = "the paths that you have from other users were not searched: only admins can list them"
 _ALL_KEYS: Final = key_prefix(b"")
@@ -39,6 +40,7 @@ class OwnRights:
         self.user = user
         self._known = [EVERYTHING] if user in ("", "root") else known
         self._inherited: tuple[int, list[Right]] = (-1, [])  # as of a revision of the users
+        self._scope = EVERYWHERE  # as last read
         self.has_unknown_paths = False  # the last `read()` may lack paths that the user has inherited
 
     async def read(self, reading: Reading) -> Sequence[Right]:
@@ -65,9 +67,12 @@ class OwnRights:
             rights.append(Right(READS, KEY_RANGE, *_ALL_KEYS))
         return rights
 
-    async def reads_all(self, reading: Reading) -> bool:
-        """Whether the user may read all keys, also those without a first slash."""
-        return _reads_all(await self.read(reading))
+    async def scope(self) -> Scope:
+        """Returns where to search for the user's queues and schedules."""
+        if self._known:
+            return scope_of(self._known)
+        self._scope = await self._client.lowlevel.run(own_scope(self.user, self._scope))
+        return self._scope
 
     async def operates(self, reading: Reading) -> bool:
         return allows(await self.read(reading), OPERATES)

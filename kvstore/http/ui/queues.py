@@ -12,25 +12,24 @@ from starlette.routing import Route
 from kvstore.client import AsyncClient
 from kvstore.http.ui import gaps
 from kvstore.http.ui.answers import Action, Found, Given, text_of
+from kvstore.http.ui.job_finder import Finder
 from kvstore.http.ui.lease_listing import Reading
-from kvstore.http.ui.own_rights import OwnRights
 from kvstore.http.ui.past_reader import PastReader
 from kvstore.http.ui.read_routes import Question, route
 from kvstore.http.ui.shared_readings import SharedReadings
 from kvstore.recipes import queue_upkeep
+from kvstore.recipes.job_search import below
 
 MAX_QUEUES: Final = 200  # in one answer
 MAX_RETRIED: Final = 10_000  # by one request, which must end before its connection does
-_READING: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 10.0}
-_NARROWED: Final = gaps.rights(queue_upkeep.ONLY_PATHS, "queues")
 
 
 class Queues:
     """Those of one visitor. The counts need the names of all jobs, so requests share their readings."""
 
-    def __init__(self, client: AsyncClient, rights: OwnRights) -> None:
+    def __init__(self, client: AsyncClient, finder: Finder) -> None:
         self._client = client
-        self._rights = rights
+        self._finder = finder
         self._readings = SharedReadings(self._read)
 
     def routes(self) -> list[Route]:
@@ -40,12 +39,16 @@ class Queues:
         return {"queues/retry": self._retry}
 
     async def _read(self, path: bytes) -> tuple[list[queue_upkeep.QueueRow], list[gaps.Gap | None]]:
-        """Asks first whether the user may read all keys: a refusal would be a line in the audit log."""
-        is_narrowed = not path and not await self._rights.reads_all(_READING)
-        steps = queue_upkeep.list_queues(b"/" if is_narrowed else path, MAX_QUEUES)
-        rows, is_cut = await self._client.lowlevel.run(steps)
-        cut = gaps.cut(f"these are only {MAX_QUEUES} of the queues. A longer path shows others", "queues")
-        return rows, [_NARROWED if is_narrowed else None, cut if is_cut else None]
+        lacking = []
+        if path:
+            rows, is_cut = await self._client.lowlevel.run(queue_upkeep.list_queues(below(path), MAX_QUEUES))
+        else:
+            places = await self._finder.places()
+            rows = await self._client.lowlevel.run(queue_upkeep.rows_of(places.queues[:MAX_QUEUES]))
+            rows = [row for row in rows if row.waiting or row.delayed or row.claimed or row.dead]
+            is_cut, lacking = len(places.queues) > MAX_QUEUES, places.lacks("queues")
+        cut = gaps.cut(f"only {MAX_QUEUES} of the queues were read. A longer path shows others", "queues")
+        return rows, [*lacking, cut if is_cut else None]
 
     async def _list(self, asked: Question, _: Reading) -> Found:
         """The queues at and below `path`."""

@@ -21,10 +21,13 @@ WAIT_SECONDS: Final = 1.5  # for a new reading; after that, the former one serve
 
 
 class SharedReading[Result]:
-    """The newest result of `read`."""
+    """The newest result of `read`. `rest_seconds` replaces REST, for a result that knows its cost."""
 
-    def __init__(self, read: Callable[[], Awaitable[Result]]) -> None:
+    def __init__(
+        self, read: Callable[[], Awaitable[Result]], rest_seconds: Callable[[Result], float] | None = None
+    ) -> None:
         self._read = read
+        self._rest_seconds = rest_seconds
         self._last: tuple[Result, float] | AssentError = DeadlineExceeded(
             "this is still being read: the path has many keys, no leader answers, or the user is over a limit"
         )
@@ -50,11 +53,13 @@ class SharedReading[Result]:
     async def _renew(self) -> None:
         began_at = time.monotonic()
         try:
-            self._last = await self._read(), began_at
+            result = await self._read()
         except AssentError as error:
             self._last = error
         else:
-            self._rests_until = time.monotonic() + REST * (time.monotonic() - began_at)
+            self._last, now = (result, began_at), time.monotonic()
+            rest_seconds = self._rest_seconds(result) if self._rest_seconds else REST * (now - began_at)
+            self._rests_until = now + rest_seconds
 
 
 class SharedReadings[Result]:

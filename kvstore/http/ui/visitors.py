@@ -15,6 +15,7 @@ from kvstore.http.ui.answers import Action
 from kvstore.http.ui.changes_as_json import changes_routes
 from kvstore.http.ui.download import download_routes
 from kvstore.http.ui.editing import editing_actions
+from kvstore.http.ui.job_finder import Finder
 from kvstore.http.ui.jobs import jobs_routes
 from kvstore.http.ui.operating import operating_actions, users_routes
 from kvstore.http.ui.own_rights import OwnRights
@@ -34,12 +35,13 @@ class Visitor:
         self, client: AsyncClient, observer: ObserverView, user: str, rights: Sequence[Right] = ()
     ) -> None:
         self.rights = rights
-        queues = Queues(client, OwnRights(client, user, rights))
+        finder = Finder(client, OwnRights(client, user, rights))
+        queues = Queues(client, finder)
         routes = [
             *store_routes(client, observer, user=user, rights=rights),
             *changes_routes(client, user=user, rights=rights),
             *download_routes(client),
-            *jobs_routes(client),
+            *jobs_routes(client, finder),
             *queues.routes(),
             *usage_routes(client, observer, user=user, rights=rights),
             *users_routes(client, user, rights),

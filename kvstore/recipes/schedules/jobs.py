@@ -16,10 +16,10 @@ from kvstore.client.arguments import wrong
 from kvstore.client.both import AnyClient
 from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
-from kvstore.client.ops.tree import tree_pager
 from kvstore.client.ops.txn import Operation
 from kvstore.client.steps import Steps
-from kvstore.errors import NotApplied, PermissionDenied
+from kvstore.errors import NotApplied
+from kvstore.recipes.job_search import Scope, Search, below
 from kvstore.recipes.recipe_base import Recipe, commit, pause_after
 from kvstore.recipes.schedules.cluster_clock import clock_of
 from kvstore.recipes.schedules.ending import call_off, end_runs
@@ -162,26 +162,27 @@ class Jobs(Recipe[AnyClient]):
     @both.steps
     def list(self) -> Steps[list[JobStatus]]:
         """Returns all jobs below the path, by name. It reads the names of all keys there."""
-        pager = tree_pager(self._name, "linearizable", limit=0, revision=0, keys_only=True)
-        paths = []
-        while (call := pager.next_call()) is not None:
+        return (yield from list_jobs(below(self._name)))
+
+
+def list_jobs(scope: Scope) -> Steps[list[JobStatus]]:
+    search = Search(scope)
+    while not search.is_done:
+        yield from search.step()
+    return (yield from statuses(sorted(search.schedules)))
+
+
+def statuses(paths: list[bytes]) -> Steps[list[JobStatus]]:
+    """Leaves out the paths that are no jobs."""
+    found = []
+    for start in range(0, len(paths), _PAGE_JOBS):
+        for seen in filter(_is_job, (yield from look(*paths[start : start + _PAGE_JOBS]))):
             try:
-                page = yield call
-            except PermissionDenied as refusal:
-                pager.skip(refusal)
-                continue
-            pager.took(page)
-            paths += [item.key.removesuffix(STATE) for item in page.items if item.key.endswith(STATE)]
-        paths.sort()
-        found = []
-        for start in range(0, len(paths), _PAGE_JOBS):
-            for seen in filter(_is_job, (yield from look(*paths[start : start + _PAGE_JOBS]))):
-                try:
-                    if (state := seen.state()) is not None:
-                        found.append(_status(seen, state))
-                except ValueError as error:  # one broken key must not hide all other jobs
-                    client_log().warning("event=job_unreadable error=%r", error)
-        return found
+                if (state := seen.state()) is not None:
+                    found.append(_status(seen, state))
+            except ValueError as error:  # one broken key must not hide all other jobs
+                client_log().warning("event=job_unreadable error=%r", error)
+    return found
 
 
 def _is_job(seen: Seen) -> bool:

@@ -9,7 +9,8 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.client.steps import Steps
-from kvstore.recipes import Queue, queue_upkeep
+from kvstore.recipes import Queue, job_search, queue_upkeep
+from kvstore.recipes.job_search import EVERYWHERE, Search, below
 from kvstore.recipes.queue_keys import MAX_JOB_BYTES
 from kvstore.recipes.queue_upkeep import (
     CLAIMED,
@@ -43,6 +44,11 @@ def keys(client: Client) -> list[bytes]:
     return [each.key for each in client.prefix("/q/", keys_only=True).items]
 
 
+def listed(client: Client, scope, most: int):
+    rows, is_cut = client.lowlevel.run(list_queues(scope, most))
+    return [row[:5] for row in rows], is_cut
+
+
 def interrupted(steps: Steps, at: int, action) -> Steps:
     """Calls `action` before the step with this number."""
     outcome = None
@@ -68,17 +74,20 @@ def test_queues_are_found_by_any_of_their_jobs_and_other_keys_are_no_queues(clie
     with busy.take():
         below_a = [(b"/a", 1, 0, 1, 0), (b"/a/jobs/inner", 1, 0, 0, 0), (b"/a/later", 0, 1, 0, 0)]
         others = [(b"/q", 0, 0, 0, 1), (b"bare", 1, 0, 0, 0)]
-        assert client.lowlevel.run(list_queues(b"", 5)) == (below_a + others, False)
-        assert client.lowlevel.run(list_queues(b"/a/", 2)) == (below_a[:2], True)
-    assert client.lowlevel.run(list_queues(b"/q/dead", 5)) == ([(b"/q/dead", 1, 0, 0, 0)], False)
+        assert listed(client, EVERYWHERE, 5) == (below_a + others, False)
+        assert listed(client, below(b"/a/"), 2) == (below_a[:2], True)
+    assert listed(client, below(b"/q/dead"), 5) == ([(b"/q/dead", 1, 0, 0, 0)], False)
 
 
 def test_the_search_for_queues_skips_the_jobs_of_a_long_one(client, monkeypatch):
-    monkeypatch.setattr(queue_upkeep, "PAGE_NAMES", 2)
+    monkeypatch.setattr(job_search, "PAGE_NAMES", 2)
     for name in ("/q", "/q/jobs/inner", "/r"):
         Queue(client, name).put(*"x" * 100)
-    steps = interrupted(queue_upkeep._names(b"/", 9), 4, lambda: pytest.fail("it reads all jobs"))
-    assert client.lowlevel.run(steps) == {b"/q", b"/q/jobs/inner", b"/r"}
+    Queue(client, "/s").put(*"x" * 100, delay_seconds=60)
+    search = Search(EVERYWHERE)
+    for _ in range(5):
+        client.lowlevel.run(search.step())
+    assert search.is_done and search.queues == {b"/q", b"/q/jobs/inner", b"/r", b"/s"}
 
 
 def test_dead_jobs_come_in_pages_and_a_retry_leaves_only_the_jobs_with_fresh_attempts(client, monkeypatch):

@@ -1,4 +1,4 @@
-/* The part "Jobs": the last and the next run of each schedule below /jobs. #jobs/PATH looks below another path. */
+/* The part "Jobs": the last and the next run of each schedule. #jobs/PATH looks only below a path. */
 
 import { confirmFirst } from "./dialog.js";
 import { button, make, table } from "./elements.js";
@@ -23,7 +23,7 @@ const ACTIONS = {
 export const { show, hide } = part(({ key: path }) => ({
   periodMs: PERIOD_MS,
   path: () => `api/jobs${query({ path })}`,
-  head: () => [make("h2", {}, "Jobs below ", keyText(path || "/jobs")), pathLinks("jobs", path || "/jobs")],
+  head: () => [make("h2", {}, "Jobs", path && [" below ", keyText(path)]), pathLinks("jobs", path)],
   view: jobs,
 }));
 
@@ -34,8 +34,7 @@ function jobs(answer) {
   const { jobs: shown } = answer;
   if (!shown.length) {
     return nothing(answer, "jobs",
-      "There is no job here. ", code("assent cron"), " and the recipe ", code("Schedule"), " make them. ",
-      "An address that ends like ", code("#jobs/app/jobs"), " shows the jobs below another path.");
+      "There is no job here. ", code("assent cron"), " and the recipe ", code("Schedule"), " make them.");
   }
   const hasActions = shown.some(({ name }) => may.writePath(name));
   return [

@@ -3,14 +3,14 @@
 
 import { Dialog } from "./dialog.js";
 import { button, make, table } from "./elements.js";
-import { count } from "./format.js";
+import { count, duration } from "./format.js";
 import { nothing } from "./notices.js";
 import { part, pathLinks } from "./part.js";
 import { may, send } from "./session.js";
 import { addressOf, keyText, nameText, query, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
-const COLUMNS = [["Queue", "keys"], ...["Waiting", "Delayed", "Claimed", "Dead"].map((state) => [state, "number"])];
+const COLUMNS = [["Queue", "keys"], ...["Waiting", "Oldest", "Delayed", "Claimed", "Dead"].map((state) => [state, "number"])];
 const DEAD_COLUMNS = [["Job", "words"], ["Attempts", "number"], ["Last error", "words"]];
 
 export const { show, hide } = part(({ key, parameters: { dead, after } }) => (dead
@@ -30,17 +30,17 @@ export const { show, hide } = part(({ key, parameters: { dead, after } }) => (de
 const jobs = (number) => (number === 1 ? "1 job" : `${count(number)} jobs`);
 
 function queues(answer) {
-  const row = ({ name, waiting, delayed, claimed, dead }) => ({
+  const row = ({ name, waiting, delayed, claimed, dead, oldest_seconds: oldestSeconds }) => ({
     key: name,
     cells: [
-      keyText(name), count(waiting), count(delayed), count(claimed),
+      keyText(name), count(waiting), waiting ? duration(oldestSeconds) : "–", count(delayed), count(claimed),
       dead ? make("a", { href: addressOf(name, { dead: 1 }, "queues") }, count(dead)) : "0",
     ],
   });
   return [
     answer.queues.length ? table("Queues", COLUMNS, answer.queues.map(row)) : nothing(answer, "queues", "No queue has jobs here."),
     make("p", { class: "quiet" },
-      "A queue without jobs is not listed. An address that ends like ", make("code", {}, "#queues/app"), " shows those below one path."),
+      "Oldest is the longest wait of a waiting job. A queue without jobs is not listed. An address that ends like ", make("code", {}, "#queues/app"), " shows those below one path."),
   ];
 }
 

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import pytest
 from click.testing import CliRunner, Result
 
-from kvstore.cli import cli
+from kvstore.cli import cli, exit_codes
 from kvstore.cli.data import queues
 from kvstore.client import Client
-from kvstore.recipes import Queue
+from kvstore.recipes import Queue, Schedule
 from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 from tests.kvstore.client.fake_server import FakeCluster
@@ -46,15 +46,15 @@ def run(*words: str, expect: int = 0) -> Result:
 
 def test_queues_are_listed_in_each_form_and_a_cut_list_fails(client, ids, monkeypatch):
     Queue(client, b"/other/\xff").put("a")
+    monkeypatch.setattr(FakeCluster, "now_ms", lambda _: round(1000 * time.time()) + 3_601_000)
     assert run("/app").stdout == "/app/mail\t1\t0\t0\t3\n"
-    assert run("list", "/app", "-w", "table").stdout.split()[:5] == [
-        "QUEUE",
-        "WAITING",
-        "DELAYED",
-        "CLAIMED",
-        "DEAD",
+    header, row = (line.split() for line in run("list", "/app", "-w", "table").stdout.splitlines())
+    assert header == ["QUEUE", "WAITING", "DELAYED", "CLAIMED", "DEAD", "OLDEST"] and row[5:7] == [
+        "1",
+        "hour",
     ]
     mail, other = json.loads(run("-w", "json").stdout)["queues"]
+    assert 3600 <= mail.pop("oldest_seconds") < 7200
     assert mail == {"name": "/app/mail", "waiting": 1, "delayed": 0, "claimed": 0, "dead": 3}
     assert other["name"] == {"base64": "L290aGVyL/8="}
     assert "no queue has jobs below /none" in run("/none").output
@@ -74,11 +74,20 @@ def test_a_list_that_is_narrowed_to_the_paths_says_so(tmp_path, processes):
         Queue(root, "mails").put("a")
         option = f"--keys={tmp_path / 'paths.key'}"
         said = run("list", option).stderr
-        assert "only the keys below / were searched" in said and "no queue has jobs below /" in said
+        assert "only the keys that you may read were searched" in said and "no queue has jobs" in said
         Queue(root, "/mails").put("a")
         found = run("list", option, "-w", "json")
         assert [each["name"] for each in json.loads(found.stdout)["queues"]] == ["/mails"]
         assert "were searched" in found.stderr and run("list", "/", option).stderr == ""
+        root.users.revoke("paths", read="/")
+        assert "may not read" in run("list", option, expect=exit_codes.REFUSED).output
+        root.users.grant("paths", read=["/shop", "/bank"])
+        for name in ("/bank/mails", "/other/mails", "/shop/mails"):
+            Queue(root, name).put("a")
+            Schedule(root, name, 3600).claim()
+        for command in ("queue", "jobs"):
+            lines = CliRunner().invoke(cli, ["--timeout=30", option, "-wsimple", command]).stdout.splitlines()
+            assert [line.split()[0] for line in lines] == ["/bank/mails", "/shop/mails"]
 
 
 def test_dead_jobs_are_shown_one_a_line_with_their_errors_as_text(ids):

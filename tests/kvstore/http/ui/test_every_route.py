@@ -56,7 +56,8 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
     queries = {
         **dict.fromkeys(("keys", "changes", "space", "queues"), "path=/top"),
         **dict.fromkeys(("keys/value", "keys/history", "keys/download"), "key=/top/key"),
-        **dict.fromkeys(("keys/pathless", "leases", "watches", "jobs", "clients", "users"), ""),
+        **dict.fromkeys(("keys/pathless", "leases", "watches", "clients", "users"), ""),
+        "jobs": "path=/jobs",
         "keys/search": "prefix=/top",
         "leases/keys": f"id={holder}",
         "queues/dead": "name=/top/queue",
@@ -122,9 +123,11 @@ def test_without_the_right(world: World, site: Site, requests: Requests) -> None
         boss.ok(path)
     needing = {path: request for path, request in requests.items() if path not in FOR_ANY_USER}
     assert_refused(world, ann, needing, (403, "denied"))
-    seen = {path: ann.ok(*requests[path]) for path in FOR_ANY_USER} | {"locks": ann.ok("locks")}
+    seen = {path: ann.ok(*requests[path]) for path in FOR_ANY_USER}
+    seen |= {path: ann.ok(path) for path in ("locks", "jobs", "queues")}
+    assert seen["jobs"]["jobs"] == seen["queues"]["queues"] == []
     assert SECRET not in repr(seen) and "boss" not in repr(seen)
-    for path in ("clients", "space", "users", "locks"):
+    for path in ("clients", "space", "users", "locks", "jobs", "queues"):
         assert {gap["kind"] for gap in seen[path]["gaps"]} == {"rights"}, path
 
 

@@ -41,7 +41,7 @@ def answers(cluster, *targets, **options):
     async def main():
         async with AsyncClient(cluster.endpoints, timeout_seconds=options.pop("timeout", 5)) as client:
             if "user" in options:
-                client = ActingClient(client, (await client.users.add("viewer", read="/app")).number)
+                client = ActingClient(client, (await client.users.add("viewer")).number)
             app = App(client, cluster.endpoints, **options).routes()
             return [await get(app, *target.split("?")) for target in targets]
 
@@ -50,13 +50,13 @@ def answers(cluster, *targets, **options):
 
 def test_the_page_gets_the_jobs_of_a_path(cluster, monkeypatch):
     usual, other = (json.loads(text) for _, text in answers(cluster, "/api/jobs", "/api/jobs?path=/app"))
-    late, paused = usual["jobs"]
+    _, late, paused = usual["jobs"]
     assert late["name"] == "/jobs/late" and late["overdue_seconds"] > 3600
     assert (paused["next_due"], paused["last"]["error"]) == (None, "exit code 3")
     assert [job["name"] for job in other["jobs"]] == ["/app/other"]
     monkeypatch.setattr(jobs, "MAX_JOBS", 1)
     cut = json.loads(answers(cluster, "/api/jobs")[0][1])
-    assert [job["name"] for job in cut["jobs"]] == ["/jobs/late"] and "1 of 2 jobs" in cut["gaps"][0]["text"]
+    assert [job["name"] for job in cut["jobs"]] == ["/app/other"] and "1 of 3 jobs" in cut["gaps"][0]["text"]
 
 
 def test_prometheus_gets_names_only_where_the_store_is_shown(cluster):
@@ -65,7 +65,7 @@ def test_prometheus_gets_names_only_where_the_store_is_shown(cluster):
         cluster, "/metrics", "/metrics/jobs", "/api/jobs", closed_because="no"
     )
     for _, text in shown + closed:
-        assert {"assent_jobs 2.0", "assent_jobs_overdue 1.0", "assent_jobs_failed 1.0"} < set(
+        assert {"assent_jobs 3.0", "assent_jobs_overdue 2.0", "assent_jobs_failed 1.0"} < set(
             text.split("\n")
         )
     assert all('assent_job_overdue_seconds{name="/jobs/paused"} 0.0' in text for _, text in shown)
@@ -84,7 +84,7 @@ def test_jobs_that_cannot_be_read_are_not_reported_as_well(cluster):
 
 def test_requests_share_a_reading(cluster, monkeypatch):
     readings, read = [], SharedReading._renew
-    monkeypatch.setattr(shared_readings, "REST", 10**9)
+    monkeypatch.setattr("kvstore.http.ui.job_finder.NAMES_A_SECOND", 1e-6)
     monkeypatch.setattr(SharedReading, "_renew", lambda self: readings.append(self) or read(self))
     answers(cluster, "/metrics", "/metrics/jobs", "/metrics")
     assert len(readings) == 1

@@ -172,7 +172,7 @@ def test_dead_jobs_are_shown_with_their_errors_and_retried(site, ann):
         queue.take().fail(MARKUP)
     queue.put("later", delay_seconds=3600)
     ann.click("Queues")
-    assert rows_of(ann, "Queues") == [["/shop/mail", "0", "1", "0", "3"]]
+    assert rows_of(ann, "Queues") == [["/shop/mail", "0", "–", "1", "0", "3"]]
     ann.click("3")
     assert rows_of(ann, "Dead jobs")[0] == [first, "1", MARKUP, "Retry"]
     ann.click("Retry", f"[data-key='{first}']")
@@ -185,5 +185,8 @@ def test_dead_jobs_are_shown_with_their_errors_and_retried(site, ann):
         assert f"{held} is claimed" in ann.sees("Retried 1 job. Not retried: 1 job.")
         ann.click("Close")
         ann.click("Queues")
-        assert rows_of(ann, "Queues") == [["/shop/mail", "2", "1", "0", "1"]]
+        [[name, waiting, oldest, *others]] = rows_of(ann, "Queues")
+        assert (name, waiting, others) == ("/shop/mail", "2", ["1", "0", "1"]) and oldest.endswith(
+            ("s", "min")
+        )
     assert ann.run("document.images.length") == 0

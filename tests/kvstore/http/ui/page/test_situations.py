@@ -155,7 +155,7 @@ def test_when_the_user_lacks_rights(world, cluster, person):
         "users": "“admin”",
         "watches": "n3",
     }
-    own |= dict.fromkeys(("jobs", "queues", "space"), "may not read")
+    own |= dict.fromkeys(("jobs", "queues"), "you may read were searched") | {"space": "may not read"}
     arrive(person, world, "keeper")
     every_part(
         person, own | {"leases": "right to read", "locks": "right to read", "clients": "may not admin"}

@@ -1,0 +1,79 @@
+"""The series of schedules and queues for Prometheus. Nothing here writes.
+
+May know: the client, and how jobs are found and counted. All scrapes share one reading, and the next one
+waits in proportion to its cost. So the nodes' share is bounded, however often anybody asks.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Final, NamedTuple
+
+from kvstore.client import AsyncClient
+from kvstore.http.ui.job_finder import Finder, Meter, Places
+from kvstore.http.ui.jobs import has_failed, urgent_first
+from kvstore.http.ui.own_rights import OwnRights
+from kvstore.http.ui.shared_readings import SharedReading
+from kvstore.recipes import JobStatus, queue_upkeep
+from kvstore.recipes.queue_upkeep import QueueRow
+from kvstore.recipes.schedules.jobs import statuses
+
+MAX_NAMED: Final = 200  # queues with series of their own. The others share those with an empty name
+_STATES: Final = "waiting", "delayed", "claimed", "dead"
+
+
+class _Reading(NamedTuple):
+    values: dict[str, Any]
+    places: Places
+    read_at: float  # by the monotonic clock
+    rest_seconds: float
+
+
+class JobSeries:
+    """One per process. Names are those of keys, which not everybody may see."""
+
+    def __init__(self, client: AsyncClient, user: str, *, with_names: bool) -> None:
+        self._client = client
+        self._with_names = with_names
+        self._finder = Finder(client, OwnRights(client, user))
+        self._reading = SharedReading(self._read, lambda reading: reading.rest_seconds)
+
+    async def values(self) -> dict[str, Any]:
+        """Returns the values of JOB_SERIES. Raises AssentError."""
+        (values, places, read_at, _), _ = await self._reading.result()
+        seconds = time.monotonic() - read_at
+        return values | {
+            "jobs_age_seconds": {"counts": seconds, "search": seconds + places.age_seconds},
+            "jobs_incomplete": int(places.is_cut or places.scope.lacks_inherited),
+        }
+
+    async def _read(self) -> _Reading:
+        places = await self._finder.places()
+        meter, read_at = Meter(self._client), time.monotonic()
+        jobs = await meter.run(statuses(places.schedules))
+        rows = await meter.run(queue_upkeep.rows_of(places.queues, leaps=True))
+        values = self._of_schedules(jobs) | self._of_queues(rows)
+        return _Reading(values, places, read_at, meter.seconds)
+
+    def _of_schedules(self, jobs: list[JobStatus]) -> dict[str, Any]:
+        found: dict[str, Any] = {
+            "jobs": len(jobs),
+            "jobs_overdue": sum(job.overdue_seconds > 0 for job in jobs),
+            "jobs_failed": sum(map(has_failed, jobs)),
+        }
+        if self._with_names:
+            found["job_overdue_seconds"] = {job.name: job.overdue_seconds for job in urgent_first(jobs)}
+        return found
+
+    def _of_queues(self, rows: list[QueueRow]) -> dict[str, Any]:
+        """Every queue counts in some series, so their sum and their maximum are right without names, too."""
+        jobs: dict[str, dict[str, int]] = {}
+        oldest: dict[str, float] = {}
+        rows.sort(key=lambda row: (not row.dead, -row.oldest_seconds))
+        for rank, row in enumerate(rows):
+            name = row.name.decode(errors="backslashreplace") if self._with_names and rank < MAX_NAMED else ""
+            counts = jobs.setdefault(name, dict.fromkeys(_STATES, 0))
+            for state in _STATES:
+                counts[state] += getattr(row, state)
+            oldest[name] = max(oldest.get(name, 0.0), row.oldest_seconds)
+        return {"queue_jobs": jobs, "queue_oldest_seconds": oldest}

@@ -1,0 +1,156 @@
+"""Counts the jobs of a queue, and finds how long the oldest has waited.
+
+May know: steps, transactions and the keys of a queue. A job waits from the time at which it became free: it
+was put, came due, or was retried. Its id has only the first of these, so the time is that of its key's stamp,
+or the one in the key of a delayed job. All times are by the cluster's clock.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from kvstore.client.history.stamps import stamps_call
+from kvstore.client.ops import kv
+from kvstore.client.ops.paging import PAGE_KEYS
+from kvstore.client.ops.txn import Operation
+from kvstore.client.range_results import RangeResult
+from kvstore.client.results import KeyValue
+from kvstore.client.steps import Steps
+from kvstore.errors import Compacted
+from kvstore.protocol.recipes import CLAIM, QueueNames, span
+from kvstore.recipes.recipe_base import commit
+
+FIRST_NAMES: Final = 200  # of the first page of a folder. Four such pages fit into one answer, with any keys
+
+
+@dataclass(frozen=True, slots=True)
+class QueueCounts:
+    """How many jobs are `free`, `taken` by a worker, `delayed` until a later time, and `dead`.
+
+    `oldest_seconds` is the longest wait of a free job, or 0. A delay is no wait. `==` ignores this field.
+    """
+
+    free: int
+    taken: int
+    delayed: int
+    dead: int
+    oldest_seconds: float = field(default=0.0, compare=False, kw_only=True)
+
+
+def count(queue: QueueNames, *, now_ms: int = 0, leaps: bool = False) -> Steps[QueueCounts]:
+    """Reads the names of all jobs, as of one revision.
+
+    With `leaps`, the node counts the rest of a long folder unread. A foreign key there passes for a job, and
+    so does a claim among the dead jobs.
+    """
+    now_ms = now_ms or (yield kv.status_call()).clock_ms
+    while True:
+        with suppress(Compacted):  # between two pages
+            return (yield from _Count(queue, now_ms).run(leaps))
+
+
+def end_of_priority(queue: QueueNames, job: bytes) -> bytes:
+    """Returns the key that follows all jobs with this one's priority. A dot sorts right after a dash."""
+    return queue.jobs + queue.id_of(job)[:3] + b"."
+
+
+class _Count:
+    """One attempt to count."""
+
+    def __init__(self, queue: QueueNames, now_ms: int) -> None:
+        self._queue, self._graves = queue, QueueNames(queue.dead)
+        self._now_ms, self._now_key = now_ms, queue.later_key(now_ms + 1)
+        self._revision = 0
+        self._free = self._taken = self._delayed = self._dead = 0
+        self._last: KeyValue | None = None  # a job that is not counted yet, because its claim may follow
+        self._oldest: KeyValue | None = None  # of the free jobs in `jobs/`
+        self._due_ms = now_ms  # the earliest time of a delayed job
+
+    def run(self, leaps: bool) -> Steps[QueueCounts]:
+        # A dead job may fail again, and wait.
+        folders = self._queue.jobs, self._queue.later, self._graves.jobs, self._graves.later
+        reads = tuple(Operation.prefix(folder, limit=FIRST_NAMES, keys_only=True) for folder in folders)
+        first: Any = yield from commit((), reads)
+        self._revision = first.revision
+        for folder, page in zip(folders, first.results, strict=True):
+            yield from self._read_on(folder, page, leaps)
+        self._settle()
+        since_ms = self._due_ms
+        if self._oldest is not None:
+            [stamp] = yield stamps_call([(self._oldest.key, self._oldest.mod_revision)])
+            if stamp is not None:  # otherwise the job has gone meanwhile
+                since_ms = min(since_ms, round(stamp.time.timestamp() * 1000))
+        oldest_seconds = (self._now_ms - since_ms) / 1000
+        return QueueCounts(self._free, self._taken, self._delayed, self._dead, oldest_seconds=oldest_seconds)
+
+    def _read_on(self, folder: bytes, page: RangeResult, leaps: bool) -> Steps[None]:
+        limit, (_, end) = FIRST_NAMES, span(folder)
+        while True:
+            for record in page.items:
+                self._take(record)
+            if not page.more:
+                return
+            last = page.items[-1]
+            start = (yield from self._leap(folder, last)) if leaps else b""
+            limit = FIRST_NAMES if start else min(2 * limit + 1, PAGE_KEYS)
+            rest = start or last.key + b"\0", end
+            page = yield kv.range_call(
+                rest, "linearizable", limit=limit, revision=self._revision, keys_only=True, uncounted=True
+            )
+
+    def _take(self, record: KeyValue) -> None:
+        key = record.key
+        if self._last is not None and key == self._last.key + CLAIM:  # a claim may outlive its job
+            self._taken, self._last = self._taken + 1, None
+        elif self._queue.is_job(key):
+            self._settle()
+            self._last = record
+        elif not self._queue.is_delayed(key):
+            self._dead += self._graves.is_job(key) or self._graves.is_delayed(key)
+        elif key < self._now_key:
+            self._free, self._due_ms = self._free + 1, min(self._due_ms, self._queue.due_and_id(key)[0])
+        else:
+            self._delayed += 1
+
+    def _settle(self) -> None:
+        """Counts the last job as free."""
+        if (job := self._last) is not None:
+            self._free, self._last = self._free + 1, None
+            if self._oldest is None or job.mod_revision < self._oldest.mod_revision:
+                self._oldest = job
+
+    def _leap(self, folder: bytes, last: KeyValue) -> Steps[bytes]:
+        """Counts jobs that follow `last` without their names. Returns the key after them, or nothing."""
+        start, end = last.key + b"\0", folder + b":"  # the name of a job begins with a digit
+        if folder == self._queue.jobs:
+            if not (yield from self._was_never_taken(last)):
+                return b""
+            # Workers take jobs in order, so the later ones of this priority are free. They are younger, too.
+            end = end_of_priority(self._queue, last.key)
+            self._free += yield from self._keys(start, end)
+        elif folder == self._queue.later:
+            if not self._queue.is_delayed(last.key):
+                return b""
+            self._free += yield from self._keys(start, self._now_key)
+            self._delayed += yield from self._keys(max(start, self._now_key), end)
+        else:
+            self._dead += yield from self._keys(start, end)
+        return max(start, end)
+
+    def _was_never_taken(self, job: KeyValue) -> Steps[bool]:
+        """Tells whether this is a job that has been free since its put. Its id has the revision before."""
+        job_id = self._queue.id_of(job.key)
+        if job is not self._last or not job_id.startswith(b"%016x-" % (job.mod_revision - 1), 4):
+            return False
+        traces = job.key + CLAIM, self._queue.tried + job_id  # a claim does not put a large job again
+        found = yield from commit((), tuple(Operation.get(key, revision=self._revision) for key in traces))
+        return all(each is None for each in found.results)
+
+    def _keys(self, start: bytes, end: bytes) -> Steps[int]:
+        if start >= end:
+            return 0
+        call = kv.range_call((start, end), "linearizable", revision=self._revision, count_only=True)
+        found: RangeResult = yield call
+        return found.count
