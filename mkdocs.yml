@@ -70,6 +70,7 @@ nav:
       - CHANGELOG.md
   - Programming:
       - docs/client.md
+      - docs/jobs.md
       - docs/recipes.md
       - docs/django.md
       - docs/fastapi.md

@@ -1,4 +1,4 @@
-"""Runs the examples of the guide and the README with the packed file, as JavaScript and strict TypeScript.
+"""Runs the examples of the manual with the packed file, as JavaScript and strict TypeScript.
 
 The comment behind a `console.log` is what it must print.
 """
@@ -18,7 +18,12 @@ from tests.node import package
 from tests.node.cluster import Cluster
 from tests.release.packages import NODE, plain_variables, run
 
+PAGES = "docs/node.md", "docs/jobs.md", "README.md"
 WAIT_SECONDS = 90
+DISCOVER = """from assentd import Client, Registry
+with Client() as client, Registry(client, "/services").find("web") as web:
+    assert web.choose() == b"10.0.0.7:80"
+"""
 # A program's own leases and watches, which the types of release 1.1 allow.
 DOUBLES = """import type { Client, Lease } from "assentd";
 export const lease: Lease = { id: "1", ttlSeconds: 10, signal: AbortSignal.abort(), revoke: async () => {} };
@@ -30,15 +35,12 @@ def install(packed, folder, root=ROOT):
     locked = json.loads((root / NODE / "package-lock.json").read_text())["packages"]
     tools = [f"{name}@{locked[f'node_modules/{name}']['version']}" for name in ("typescript", "@types/node")]
     package.install(folder, packed, *tools)
-    in_readme = [block for block in blocks(root / "README.md") if block.info == "js"]
-    for number, block in enumerate(blocks(root / "docs" / "node.md") + in_readme):
+    for number, block in enumerate(block for page in PAGES for block in blocks(root / page)):
         if block.info == "js":
             (folder / f"plain-{number}.mjs").write_text(block.text)
             (folder / f"typed-{number}.mts").write_text(block.text)
         elif block.info == "ts":
             (folder / f"typed-{number}.mts").write_text(block.text)
-        elif block.info == "python":
-            (folder / "discover.py").write_text(block.text)
     (folder / "typed-doubles.mts").write_text(DOUBLES)
     options = "--strict", "--module", "nodenext", "--target", "esnext", "--lib", "esnext", "--types", "node"
     run(folder / "node_modules/.bin/tsc", *options, *folder.glob("*.mts"), cwd=folder)
@@ -61,7 +63,7 @@ def _run_example(example, variables):
             if "SIGTERM" in code:  # a service or worker runs until it is stopped
                 select.select([program.stdout], [], [], WAIT_SECONDS)
                 if "/services" in code:
-                    discover = sys.executable, example.parent / "discover.py"
+                    discover = sys.executable, "-c", DISCOVER
                     subprocess.run(discover, env=variables, check=True, timeout=WAIT_SECONDS)
                 program.terminate()
             output, errors = program.communicate(timeout=WAIT_SECONDS)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import signal
 import time
@@ -17,7 +16,7 @@ from tests.docs.tour import undocumented
 DOCS = ROOT / "docs"
 EXAMPLES = {
     page: [block.text for block in blocks(DOCS / page) if block.info == "python"]
-    for page in ("client.md", "recipes.md", "history.md")
+    for page in ("client.md", "jobs.md", "recipes.md", "history.md")
 }
 # Node.js cannot write to a pipe of Linux, so Python passes its lines on.
 RELAY = """
@@ -36,8 +35,7 @@ def test_the_code_of_a_guide_runs(user, page):
     code = undocumented("\n".join(EXAMPLES[page]), user.cluster)
     (user.folder / "guide.py").write_text(code, encoding="utf-8")
     ended = user.python("guide.py")
-    logged = re.sub(r"event=job_dead .*\n", "", ended.stderr.decode())  # an example shows it
-    assert (ended.returncode, logged) == (0, "")
+    assert (ended.returncode, ended.stderr.decode()) == (0, "")
 
 
 def count_through_a_leaders_death(user, *words):
