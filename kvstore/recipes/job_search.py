@@ -6,13 +6,14 @@ names of all keys, except for the jobs of a long queue. It goes page by page, so
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from kvstore.base.codes import ADMINISTERS, MAX_BOUND_BYTES, READS, TREE
+from kvstore.base.codes import ADMINISTERS, MAX_BOUND_BYTES, MAX_KEY_BYTES, READS, TREE
 from kvstore.client import Right, UserList
 from kvstore.client.history.job_keys import STATE, is_state
+from kvstore.client.logger import client_log
 from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Operation
 from kvstore.client.ops.users import users_call
@@ -20,12 +21,12 @@ from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import PermissionDenied, TooLarge
-from kvstore.protocol.recipes import QueueNames, span
+from kvstore.protocol.recipes import JOB_KEY_BYTES, QueueNames, span
 from kvstore.recipes.queue_counts import end_of_priority
 from kvstore.recipes.recipe_base import commit
 
 PAGE_NAMES: Final = 4000  # a node answers as many in one step, without a look at deleted keys
-_PAGE_STATES: Final = 64
+_BATCH_KEYS: Final = 64  # a transaction has up to two reads for each
 
 type Span = tuple[bytes, bytes]
 
@@ -135,15 +136,15 @@ class Search:
         if self._for_schedules:
             keys = [item.key for item in page.items if item.key.endswith(STATE)]
             keys = [key for key in keys if key.startswith(b"/") and key != STATE and self._scope.has(key)]
-            for at in range(0, len(keys), _PAGE_STATES):
-                self.schedules.update((yield from _schedules_of(keys[at : at + _PAGE_STATES])))
+            self.schedules.update((yield from in_batches(_schedules_of, keys)))
         start = _after(page.items[-1].key) if page.more else end
         self._left[:1] = [(start, end)] if start < end else []
 
     def _owners(self, names: set[bytes]) -> set[bytes]:
         """The dead jobs are a queue, too, but count for the queue in which they died."""
         pairs = ((name, name.removesuffix(b"/dead")) for name in names if name and self._scope.has(name))
-        return {owner if owner and self._scope.has(owner) else name for name, owner in pairs}
+        owners = {owner if owner and self._scope.has(owner) else name for name, owner in pairs}
+        return {name for name in owners if len(name) + JOB_KEY_BYTES <= MAX_KEY_BYTES}
 
 
 def _queue_of(key: bytes) -> bytes:
@@ -168,11 +169,24 @@ def _after(key: bytes) -> bytes:
 
 
 def _schedules_of(keys: Sequence[bytes]) -> Steps[list[bytes]]:
-    """Other programs have keys that are called `schedule`, too, and their values may be large."""
-    try:
-        found: list[Any] = (yield from commit((), tuple(map(Operation.get, keys)))).results
-    except TooLarge:
-        if not (half := len(keys) // 2):
-            raise
-        return (yield from _schedules_of(keys[:half])) + (yield from _schedules_of(keys[half:]))
+    """Other programs have keys that are called `schedule`, too."""
+    found: list[Any] = (yield from commit((), tuple(map(Operation.get, keys)))).results
     return [record.key.removesuffix(STATE) for record in found if is_state(record)]
+
+
+def in_batches[Item](
+    read: Callable[[Sequence[bytes]], Steps[list[Item]]], keys: Sequence[bytes]
+) -> Steps[list[Item]]:
+    """Reads many schedules at a time. One that is too large, or has too long a name, must not hide others."""
+    found: list[Item] = []
+    left = [keys[at : at + _BATCH_KEYS] for at in range(0, len(keys), _BATCH_KEYS)]
+    while left:
+        some = left.pop(0)
+        try:
+            found += yield from read(some)
+        except TooLarge as error:
+            if half := len(some) // 2:
+                left[:0] = some[:half], some[half:]
+            else:
+                client_log().warning("event=job_unreadable key=%r error=%r", some[0], error)
+    return found

@@ -7,6 +7,7 @@ or the one in the key of a delayed job. All times are by the cluster's clock.
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -23,6 +24,7 @@ from kvstore.protocol.recipes import CLAIM, QueueNames, span
 from kvstore.recipes.recipe_base import commit
 
 FIRST_NAMES: Final = 200  # of the first page of a folder. Four such pages fit into one answer, with any keys
+_PLAIN_ID: Final = re.compile(rb"[0-9]{3}-([0-9a-f]{16})-[0-9a-f]{4}-[0-9a-f]{16}").fullmatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +144,7 @@ class _Count:
     def _was_never_taken(self, job: KeyValue) -> Steps[bool]:
         """Tells whether this is a job that has been free since its put. Its id has the revision before."""
         job_id = self._queue.id_of(job.key)
-        if job is not self._last or not job_id.startswith(b"%016x-" % (job.mod_revision - 1), 4):
+        if job is not self._last or not (put := _PLAIN_ID(job_id)) or int(put[1], 16) != job.mod_revision - 1:
             return False
         traces = job.key + CLAIM, self._queue.tried + job_id  # a claim does not put a large job again
         found = yield from commit((), tuple(Operation.get(key, revision=self._revision) for key in traces))

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime
-from typing import Any, Final
+from typing import Any
 
 from kvstore.client import both
 from kvstore.client.arguments import wrong
@@ -19,15 +19,13 @@ from kvstore.client.ops import kv
 from kvstore.client.ops.txn import Operation
 from kvstore.client.steps import Steps
 from kvstore.errors import NotApplied
-from kvstore.recipes.job_search import Scope, Search, below
+from kvstore.recipes.job_search import Scope, Search, below, in_batches
 from kvstore.recipes.recipe_base import Recipe, commit, pause_after
 from kvstore.recipes.schedules.cluster_clock import clock_of
 from kvstore.recipes.schedules.ending import call_off, end_runs
 from kvstore.recipes.schedules.keys import CLOCK, JOBS_PATH, STATE, Seen, job_path, look
 from kvstore.recipes.schedules.run import moment
 from kvstore.recipes.schedules.state import MARK, Entry, JobState
-
-_PAGE_JOBS: Final = 64
 
 
 class NoSuchJob(NotApplied):
@@ -175,13 +173,12 @@ def list_jobs(scope: Scope) -> Steps[list[JobStatus]]:
 def statuses(paths: list[bytes]) -> Steps[list[JobStatus]]:
     """Leaves out the paths that are no jobs."""
     found = []
-    for start in range(0, len(paths), _PAGE_JOBS):
-        for seen in filter(_is_job, (yield from look(*paths[start : start + _PAGE_JOBS]))):
-            try:
-                if (state := seen.state()) is not None:
-                    found.append(_status(seen, state))
-            except ValueError as error:  # one broken key must not hide all other jobs
-                client_log().warning("event=job_unreadable error=%r", error)
+    for seen in filter(_is_job, (yield from in_batches(lambda some: look(*some), paths))):
+        try:
+            if (state := seen.state()) is not None:
+                found.append(_status(seen, state))
+        except ValueError as error:  # one broken key must not hide all other jobs
+            client_log().warning("event=job_unreadable error=%r", error)
     return found
 
 

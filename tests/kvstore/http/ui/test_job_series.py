@@ -148,6 +148,28 @@ def test_large_values_of_other_keys_called_schedule_hide_no_schedule(world):
     assert world.serve()()["jobs"] == 1
 
 
+@pytest.mark.parametrize("tail", ["/jobs/100-a-", "/schedule"])
+def test_a_key_that_is_too_long_for_its_recipe_hides_no_other(world, tail):
+    Schedule(world.client, "report", 3600).claim()
+    world.client.put(tail.rjust(4096, "/"), world.client.get("/jobs/report/schedule").value)
+    assert world.serve()()["jobs"] == 1
+
+
+def test_a_foreign_key_among_the_jobs_stops_no_count(world, monkeypatch):
+    monkeypatch.setattr("kvstore.recipes.queue_counts.FIRST_NAMES", 1)
+    revision = world.client.put("/other", "").revision
+    world.client.put(f"/q/jobs/100-{revision:016x}-".ljust(4096, "x"), "")
+    Queue(world.client, "/q").put("x")
+    assert world.serve()()['queue_jobs{name="/q",state="waiting"}'] == 2
+
+
+def test_a_schedule_that_is_too_large_to_be_read_hides_no_other(world):
+    for name in ("/crowded", "/plain"):
+        Schedule(world.client, name, 3600).claim()
+    fill(world.client, "/crowded/schedule/" + "x" * 4000, 1100)
+    assert world.serve()()["jobs"] == 1
+
+
 def test_a_user_gets_the_series_of_its_paths_without_a_refusal_and_loses_them_with_the_right(
     world, monkeypatch
 ):
