@@ -20,13 +20,10 @@ from django.tasks import Task
 def find_task(path: str, packages: Sequence[str]) -> Task:
     """Raises ImportError, or whatever the task's module raises."""
     module, _, name = path.rpartition(".")
-    if (task := loaded_task(path)) is not None:
-        return task
-    if _may_import(module, packages):
-        import_module(module)
-    elif module not in sys.modules:
+    if module not in sys.modules and not _may_import(module, packages):
         remedy = "Add it to INSTALLED_APPS, or to the option `packages`"
         raise ImportError(f"{module!r} belongs neither to the project nor to an installed app. {remedy}")
+    import_module(module)  # also if it is loaded: this waits for another thread that still imports it
     if (task := loaded_task(path)) is None:
         raise ImportError(f"the module {module!r} has no task {name!r}")
     return task

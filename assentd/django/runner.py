@@ -26,7 +26,7 @@ from django.utils.crypto import get_random_string
 from django.utils.json import normalize_json
 
 from assentd.django.backend import Backend
-from assentd.django.lookup import find_task, loaded_task, stand_in
+from assentd.django.lookup import find_task, stand_in
 from assentd.django.options import WEEK_SECONDS
 from assentd.django.records import FAILED, READY, RUNNING, SUCCESSFUL, Record, TaskInterrupted, stamp, to_json
 from kvstore.client import Client, Compare, Operation
@@ -52,8 +52,16 @@ class Runner:
         self.backend, self.client = backend, backend.client
         self.worker_id = f"{socket.gethostname()[:40]}-{os.getpid()}-{get_random_string(6)}"
         self.error: AssentError | None = None  # that no retry mends, so the process has to stop
-        # A task that kills its process takes the others with it. So only one has its last attempt at a time.
-        self.last_attempt = threading.Lock()
+        self.running: set[Job[Client]] = set()
+        self._last_attempt: Job[Client] | None = None
+        self._mutex = threading.Lock()  # guards `_last_attempt`
+
+    def admits_last_attempt(self, job: Job[Client]) -> bool:
+        """A task that kills its process takes the others with it. So last attempts run one at a time."""
+        with self._mutex:
+            if (other := self._last_attempt) is None or other not in self.running or other.lost.is_set():
+                self._last_attempt = job
+            return self._last_attempt is job
 
     def __call__(self, job: Job[Client]) -> None:
         try:
@@ -61,6 +69,7 @@ class Runner:
         except ValueError as error:
             job.fail(error, is_final=True)
             return
+        self.running.add(job)
         try:
             _reset_thread()
             Attempt(self, job, record).go()
@@ -71,6 +80,7 @@ class Runner:
             self.error = self.error or error
             job.give_back(is_attempt=False, delay_seconds=_PAUSE_SECONDS)
         finally:
+            self.running.remove(job)
             _reset_thread()
 
 
@@ -83,16 +93,18 @@ class Attempt:
 
     def go(self) -> None:
         """Most tasks have no record yet, so a write that assumes this saves them a read."""
-        if self._job.attempt == 1 and (task := loaded_task(self._record.task)):
-            self._task = task
+        if self._job.attempt > 1:
+            self._resume()
+            return
+        try:
+            self._task = find_task(self._record.task, self._options.packages)
             self._note_start()
-            try:
-                self._save(Compare.is_absent(self._key))
-            except AssentError:
-                pass
-            else:
-                self._run()
-                return
+            self._save(Compare.is_absent(self._key))
+        except Exception, SystemExit:  # which the longer way meets again
+            pass
+        else:
+            self._run()
+            return
         self._resume()
 
     def _resume(self) -> None:
@@ -113,13 +125,8 @@ class Attempt:
         left = self._options.max_attempts - record.interruptions
         if left <= 0:
             self._fail(None)
-        elif left > 1 or not record.interruptions:
+        elif left > 1 or not record.interruptions or self._runner.admits_last_attempt(job):
             self._start()
-        elif self._runner.last_attempt.acquire(blocking=False):
-            try:
-                self._start()
-            finally:
-                self._runner.last_attempt.release()
         else:
             self._postpone(_PAUSE_SECONDS)
 
@@ -159,14 +166,15 @@ class Attempt:
         except BaseException as error:
             if self._job.lost.is_set():
                 return
-            retried = len(record.errors) - record.interruptions
+            unrecorded = max(0, self._job.attempt - 1 - record.interruptions)
+            retried = len(record.errors) - record.interruptions + unrecorded
             if retried >= self._options.retries:
                 self._fail(error)  # in here, since Django's log of the signal shows the exception
                 return
             _log.warning("event=task_retried id=%r task=%r", record.id, record.task, exc_info=True)
             record.add_error(error)
             first = self._options.retry_seconds
-            self._postpone(min(first * 2**retried, max(first, _MAX_RETRY_SECONDS)))
+            self._postpone(min(first * 2**retried, max(first, _MAX_RETRY_SECONDS)), has_run=True)
         else:
             record.return_value = value
             self._finish(SUCCESSFUL)
@@ -191,15 +199,17 @@ class Attempt:
             self._key, self._record.encode(), ttl_seconds=seconds, when=(self._job.is_held(), *when)
         )
 
-    def _postpone(self, seconds: float) -> None:
-        self._record.status = READY
+    def _postpone(self, seconds: float, *, has_run: bool = False) -> None:
+        self._record.status, is_attempt = READY, False
         try:
-            self._persist(self._save)
+            self._persist(self._save, awaits_room=False)
+        except _NO_ROOM:  # others need the slot to make room, so the queue counts this run
+            is_attempt = has_run
         except TooLarge as error:
             self._fail(error)
-        else:
-            with suppress(MaybeApplied):  # the worker goes on sending it
-                self._job.give_back(is_attempt=False, delay_seconds=seconds)
+            return
+        with suppress(MaybeApplied):  # the worker goes on sending it
+            self._job.give_back(is_attempt=is_attempt, delay_seconds=seconds)
 
     def _fail(self, error: BaseException | None) -> None:
         if error is not None:
@@ -209,6 +219,7 @@ class Attempt:
     def _finish(self, status: str) -> None:
         record = self._record
         record.status, record.finished_at = status, stamp()
+        self._job._limit.lift()  # or a result that waits for room would be lost
         try:
             self._persist(self._commit)
         except TooLarge as error:

@@ -49,7 +49,7 @@ def _began_ns(result: Any, look_seconds: float = 0.25) -> int:
 
 
 def _measure(backend: str, count: int, text: str) -> tuple[float, float]:
-    """Returns the tasks a second, and the milliseconds from the call of enqueue() to an idle worker's task."""
+    """Returns the tasks a second, and the milliseconds from enqueue() to a task at an idle worker."""
     task = note.using(backend=backend)
     results = [task.enqueue(text) for _ in range(count)]
     if backend == "database":

@@ -30,12 +30,18 @@ class Slots:
     def __init__(self, handle: Callable[[Any], object], size: int, wake: Bell) -> None:
         self.running: dict[WorkerJob, object] = {}  # each with its thread or task, once that has begun
         self._overdue: set[WorkerJob] = set()  # their handlers still run, without a slot. At most `size`
+        self._blocking: set[WorkerJob] = set()  # further ones, which keep their slots
         self._handle, self._size, self._wake = handle, size, wake
         self._mutex = threading.Lock()  # guards the move from `running` to `_overdue`
 
     @property
     def free(self) -> int:
         return self._size - len(self.running)
+
+    @property
+    def are_blocked(self) -> bool:
+        """Whether each slot has a handler that hangs."""
+        return len(self._blocking) == self._size
 
     def start(self, job: WorkerJob) -> None:
         self.running[job] = None
@@ -55,6 +61,8 @@ class Slots:
             if is_freed := len(self._overdue) < self._size:
                 self._overdue.add(job)
                 del self.running[job]
+            else:
+                self._blocking.add(job)
         client_log().error("event=job_hangs key=%r slot=%s", job.key, "freed" if is_freed else "blocked")
         self._wake.ring()
 
@@ -65,6 +73,7 @@ class Slots:
             with self._mutex:
                 self.running.pop(job, None)
                 self._overdue.discard(job)
+                self._blocking.discard(job)
             self._wake.ring()
 
 

@@ -18,7 +18,7 @@ def echo(value=None):
 @task(takes_context=True)
 def held(context, *_):
     runs.put((context, orders := SimpleQueue()))
-    if isinstance(order := orders.get(timeout=WAIT_SECONDS), BaseException):
+    if isinstance(order := orders.get(timeout=2 * WAIT_SECONDS), BaseException):
         raise order
     return order
 

@@ -74,8 +74,8 @@ def take_away(site):
             site.client.delete(each.key)
 
 
-def rename(site, path):
-    [job] = site.client.prefix(f"{QUEUE}/jobs/").items
+def rename(site, path, queue="default"):
+    [job] = site.client.prefix(f"{site.backend.queue_path(queue)}/jobs/").items
     site.client.put(job.key, json.dumps(json.loads(job.value) | {"task": path}))
 
 
@@ -232,6 +232,71 @@ def test_a_refused_result_is_retried_without_another_run(site, caplog):
     wait_for(lambda: "event=result_refused" in caplog.text)
     site.client.quotas.remove("/django/default/results")
     assert (finished(result).return_value, result.attempts) == ("kept", 1)
+
+
+def test_a_refused_result_outlasts_the_limit_of_time(site, caplog):
+    site.configure(max_seconds=600)
+    result = held.enqueue()
+    site.client.quotas.set("/django/default/results", size_bytes=1)
+    worker = site.work()
+    next_run()[1].put("kept")
+    wait_for(lambda: "event=result_refused" in caplog.text)
+    [job] = worker._slots.running
+    assert job._limit.left() > 600
+    site.client.quotas.remove("/django/default/results")
+    assert finished(result).return_value == "kept"
+
+
+def test_a_retry_keeps_no_slot_in_a_full_quota(site):
+    site.configure(retries=1, retry_seconds=0)
+    failing, healthy = held.enqueue(), echo.enqueue()
+    site.client.quotas.set("/django/default", keys=1)
+    site.work()
+    for _ in range(2):
+        next_run()[1].put(OSError())
+    assert (finished(failing).status, finished(healthy).status) == ("FAILED", "SUCCESSFUL")
+
+
+def test_a_last_attempt_that_hangs_holds_up_no_other(site):
+    site.configure(max_attempts=2)
+    site.work(2)
+    for is_hanging in (True, False):
+        result = held.enqueue()
+        _, first = next_run()
+        take_away(site)
+        first.put(None)
+        _, last = next_run()
+        if is_hanging:
+            take_away(site)
+            hanging = last
+        else:
+            last.put(None)
+        assert finished(result).status == ("FAILED" if is_hanging else "SUCCESSFUL")
+    hanging.put(None)
+
+
+def test_no_task_runs_before_its_module_is_imported(site, tmp_path, monkeypatch):
+    (tmp_path / "slow_tasks.py").write_text(
+        f"from {tasks.__name__} import task, runs, SimpleQueue\n"
+        "@task\ndef late(): return helper\n"
+        "runs.put(gate := SimpleQueue()); gate.get(timeout=60); helper = 7\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    site.configure(packages=["slow_tasks"])
+    results = []
+    for name in ("default", "mail"):
+        results.append(echo.using(queue_name=name).enqueue())
+        rename(site, "slow_tasks.late", name)
+    site.work()
+    gate, second = next_run(), site.work(queue="mail")
+    wait_for(
+        lambda: any(second._slots.running.values()) or site.client.prefix("/django/default/results/").count
+    )
+    for _ in range(20):  # time for the second one to go wrong
+        site.client.put("/elsewhere", "")
+    gate.put(None)
+    assert [finished(each).return_value for each in results] == [7, 7]
+    del sys.modules["slow_tasks"]
 
 
 def test_an_unknown_task_waits_for_a_deploy(site, monkeypatch, caplog):

@@ -22,8 +22,10 @@ FILES = {
 SECRET_KEY, INSTALLED_APPS = "x", ["assentd.django"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite3"}}
 TASKS = {"default": {"BACKEND": "assentd.django.Backend", "QUEUES": ["default", "mail"]}}
+TASKS["limited"] = {"BACKEND": "assentd.django.Backend", "OPTIONS": {"max_seconds": 0.1}}
 """,
     "beside/work.py": """
+import asyncio, multiprocessing, time
 from django.db import connection
 from django.tasks import task
 
@@ -33,6 +35,13 @@ def ask():
     connection.ensure_connection()
     print(was_closed, flush=True)
     return input()
+
+@task
+async def hang():
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[30])
+    child.start(), time.sleep(0.2), child.terminate(), child.join()
+    print(child.exitcode, flush=True)
+    await asyncio.to_thread(time.sleep, 600)
 """,
     "test_shop.py": """
 from django.test import SimpleTestCase
@@ -87,6 +96,19 @@ def test_a_worker_closes_connections_and_drains_at_sigterm(manage):
             _, logged = worker.communicate("second\n", timeout=WAIT_SECONDS)
         assert (worker.returncode, logged.count("state=SUCCESSFUL")) == (0, 2), logged
         assert client.prefix("/django/default/results/").count == 2
+
+
+@pytest.mark.parametrize(("backend", "code"), [("default", 0), ("limited", 1)])
+def test_a_task_that_hangs_keeps_no_worker_alive_and_its_children_hear_signals(manage, backend, code):
+    with TimedCluster() as cluster:
+        endpoints = ",".join(cluster.endpoints)
+        enqueue = f"from beside.work import hang; hang.using(backend={backend!r}).enqueue()"
+        assert outcome(manage(endpoints, "shell", "-v0", "-c", enqueue)) == ("", "", 0)
+        with manage(endpoints, "assent_worker", "-v0", "--stop-seconds=0", "--backend", backend) as worker:
+            assert worker.stdout.readline() == f"{-signal.SIGTERM}\n"
+            if backend == "default":
+                worker.send_signal(signal.SIGTERM)
+            assert worker.wait(WAIT_SECONDS) == code
 
 
 def test_tests_have_a_cluster_of_their_own_and_leave_nothing(manage, tmp_path):

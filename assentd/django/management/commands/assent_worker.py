@@ -4,11 +4,14 @@ May know: Django's commands, threads and signals, and a queue's worker.
 """
 
 import logging
+import os
 import signal
+import sys
 import threading
 import time
 from argparse import ArgumentParser
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final
 
@@ -27,10 +30,12 @@ from kvstore.recipes import Queue, Worker
 from kvstore.recipes.queue_worker import STOP_SECONDS
 
 _LOOK_SECONDS: Final = 0.1
+_EXIT_SECONDS: Final = 2.0  # for the usual exit, which waits for the threads of interrupted tasks
 
 
 class Command(BaseCommand):
     help = "Runs the tasks of a backend of Assent. At SIGTERM or Ctrl-C, it lets the running ones finish."
+    _runner: Runner | None = None
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         add = parser.add_argument
@@ -44,20 +49,39 @@ class Command(BaseCommand):
             help="How long running tasks may take after the signal (25). Then they go to another worker.",
         )
 
+    def run_from_argv(self, argv: list[str]) -> None:
+        code = 1
+        try:
+            super().run_from_argv(argv)
+            code = 0
+        finally:
+            if self._runner is not None and self._runner.running:
+                timer = threading.Timer(_EXIT_SECONDS, os._exit, [code])
+                timer.daemon = True
+                timer.start()
+
     def handle(self, *_: str, **options: Any) -> None:
         if not (settings.LOGGING or settings.DEBUG):  # Django would only send mails
             handler = logging.StreamHandler()
             handler.setLevel(logging.INFO if options["verbosity"] else logging.WARNING)
             logging.basicConfig(handlers=[handler], format="%(asctime)s %(levelname)s %(message)s")
         signals: list[int] = []
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, lambda number, _: signals.append(number))
+        with ExitStack() as handlers:
+            for number in (signal.SIGTERM, signal.SIGINT):
+                former = signal.signal(number, lambda number, _: signals.append(number))
+                handlers.callback(signal.signal, number, former)
+            if sys.platform != "win32":
+                os.register_at_fork(after_in_child=handlers.close)  # a task may want to end its children
+            self._work(options, signals)
+
+    def _work(self, options: dict[str, Any], signals: list[int]) -> None:
         try:
             stop_seconds = to_seconds("--stop-seconds", options["stop_seconds"])
             backend = task_backends[options["backend"]]
             if not isinstance(backend, Backend):
                 raise ValueError(f"TASKS[{backend.alias!r}]['BACKEND'] is not 'assentd.django.Backend'")
             names, runner = _queue_names(backend, options["queue"]), Runner(backend)
+            self._runner = runner
             workers = [_start(runner, name, options["concurrency"]) for name in names]
         except (AssentError, ImproperlyConfigured, ValueError) as error:
             raise CommandError(error) from None
@@ -106,6 +130,8 @@ def _serve(
 
     in_threads(Worker.wait)
     while not (signals or errors or runner.error):
+        if any(each._slots.are_blocked for each in workers):  # only a new process gets rid of their threads
+            errors.append(TimeoutError("tasks hang beyond max_seconds in all threads of a queue"))
         time.sleep(_LOOK_SECONDS)
     stops = in_threads(partial(Worker.stop, wait_seconds=stop_seconds))
     while any(each.is_alive() for each in stops):
