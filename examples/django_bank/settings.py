@@ -4,7 +4,8 @@ import os
 
 SECRET_KEY = "only for this example"
 ALLOWED_HOSTS = ["localhost", "127.0.0.1"]
-INSTALLED_APPS = ["examples.django_bank"]
+INSTALLED_APPS = ["examples.django_bank", "assentd.django"]
+TASKS = {"default": {"BACKEND": "assentd.django.Backend"}}
 ROOT_URLCONF = "examples.django_bank.views"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 

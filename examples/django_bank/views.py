@@ -1,13 +1,15 @@
-"""Deposits, of which one at a time changes an account, across all workers and machines."""
+"""Deposits, of which one at a time changes an account on all machines, and statements, which a task makes."""
 
 from django.db import transaction
-from django.http import HttpRequest, JsonResponse
+from django.http import Http404, HttpRequest, JsonResponse
+from django.tasks.exceptions import TaskResultDoesNotExist, TaskResultMismatch
 from django.urls import path
 from django.views.decorators.http import require_POST
 
 from assentd import AssentError
 from examples.django_bank.cluster import client, config
 from examples.django_bank.models import Account, Deposit
+from examples.django_bank.tasks import statement
 
 
 class Overtaken(Exception):
@@ -42,4 +44,29 @@ def book(number: int, amount: int, token: int) -> int:
     return balance
 
 
-urlpatterns = [path("accounts/<int:number>/deposit/<int:amount>", deposit)]
+@require_POST
+@transaction.non_atomic_requests
+def order_statement(request: HttpRequest, number: int) -> JsonResponse:
+    try:
+        return JsonResponse({"id": statement.enqueue(number).id}, status=202)
+    except AssentError as error:
+        return JsonResponse({"error": str(error)}, status=503)
+
+
+@transaction.non_atomic_requests
+def show_statement(request: HttpRequest, result_id: str) -> JsonResponse:
+    try:
+        result = statement.get_result(result_id)
+    except TaskResultDoesNotExist, TaskResultMismatch:
+        raise Http404 from None
+    except AssentError as error:
+        return JsonResponse({"error": str(error)}, status=503)
+    found = result.return_value if result.status == "SUCCESSFUL" else {}
+    return JsonResponse({"status": result.status, **found})
+
+
+urlpatterns = [
+    path("accounts/<int:number>/deposit/<int:amount>", deposit),
+    path("accounts/<int:number>/statements", order_statement),
+    path("statements/<result_id>", show_statement),
+]

@@ -221,8 +221,8 @@ campaign-servers: $(VENV)/.test $(BIN)/uwsgi
 campaign-fastapi: $(VENV)/.test
 	$(BIN)/python -m tests.campaigns.web_servers.replicas --kills $(or $(KILLS),20)
 
-## [KILLS=10] The example for Django under gunicorn and uvicorn, and the manual's SQL, while leaders
-## are killed and holders are paused; some minutes; needs Debian's package postgresql
+## [KILLS=10] The example for Django under gunicorn and uvicorn, its task, and the manual's SQL, while
+## leaders and workers are killed or paused; ten minutes; needs Debian's package postgresql
 campaign-django: $(VENV)/.test $(VENV)/.psycopg
 	$(BIN)/python -m tests.campaigns.web_servers.bank --rounds $(or $(KILLS),10) \
 	  --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)

@@ -29,4 +29,4 @@ def test_its_tests_pass_without_the_usual_cluster(tmp_path):
             env=os.environ | {"PYTHONPATH": str(ROOT), "ASSENT_ENDPOINTS": usual, "PGDATABASE": ""},
             timeout=180,
         )
-    assert "Ran 3 tests" in done.stderr and done.returncode == 0, done.stderr
+    assert "Ran 5 tests" in done.stderr and done.returncode == 0, done.stderr

@@ -1,7 +1,8 @@
 """Runs the example for Django under gunicorn and uvicorn at once, on PostgreSQL. No deposit may be lost.
 
 Each round kills the leader, and pauses a worker in the middle of a deposit until another has its lock. Ten
-rounds do that after each statement, under each server. The SQL of the manual is tried afterwards.
+rounds do that after each statement, under each server. Afterwards `bank_tasks.py` disturbs the workers of its
+task, and the SQL of the manual is tried.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from unittest import mock
 
 import httpx2
 import psutil
@@ -23,8 +25,9 @@ import psutil
 from kvstore.client import Client
 from kvstore.recipes import Jobs
 from kvstore.testing.ports import free_ports
-from tests.campaigns.web_servers import row_tokens
+from tests.campaigns.web_servers import bank_tasks, row_tokens
 from tests.campaigns.web_servers.postgres import is_a_row_awaited, is_paused, postgres
+from tests.campaigns.web_servers.task_judge import FINAL
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.harness.waiting import wait_for
 
@@ -137,6 +140,29 @@ def end_during_a_run(database, client, workers):
     return len(dues)
 
 
+def fetch_statement(ports):
+    """Orders it at one server, and asks the other."""
+    with httpx2.Client(timeout=WAIT_SECONDS, trust_env=False) as http:
+        order = http.post(f"http://127.0.0.1:{ports[0]}/accounts/1/statements").raise_for_status().json()
+        address = f"http://127.0.0.1:{ports[1]}/statements/{order['id']}"
+        wait_for(lambda: http.get(address).json()["status"] in FINAL, "the statement")
+        return http.get(address).json()
+
+
+def run_tasks(cluster, database, variables, rounds):
+    with (
+        Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
+        mock.patch.dict(os.environ, variables),
+        tempfile.NamedTemporaryFile() as log,
+    ):
+        client.delete_all(f"{bank_tasks.PATH}/")
+        try:
+            return bank_tasks.run(cluster, client, database, log, rounds)
+        except BaseException:
+            print(Path(log.name).read_text())
+            raise
+
+
 def run(cluster, database, variables, rounds):
     command = [sys.executable, "-m", MANAGE, "migrate", "--run-syncdb", "--verbosity=0"]
     subprocess.run(command, env=os.environ | variables, check=True, timeout=WAIT_SECONDS)
@@ -148,8 +174,14 @@ def run(cluster, database, variables, rounds):
         load = disturbed_load(cluster, database, programs[:2], ports, rounds)
         wait_for(lambda: not client.prefix("/bank/locks/").count, "all locks are free")
         reports = end_during_a_run(database, client, programs[2:])
+        with running(f"{MANAGE} assent_worker --verbosity=0", variables) as worker:
+            statement = fetch_statement(ports)
     [balance] = database.execute("SELECT balance FROM django_bank_account").fetchone()
     assert database.execute("SELECT count(*) FROM django_bank_deposit").fetchone() == (balance,)
+    assert (statement, worker.returncode) == (
+        {"status": "SUCCESSFUL", "balance": balance, "deposits": balance},
+        0,
+    )
     assert sorted(load.balances) == list(range(1, balance + 1))
     return (
         f"{rounds} leaders killed and {rounds} holders paused; all {balance} acknowledged deposits are "
@@ -174,6 +206,7 @@ def main():
             "XDG_RUNTIME_DIR": folder,  # where gunicorn has a socket
         }
         print(run(cluster, database, variables, options.rounds), flush=True)
+        print(run_tasks(cluster, database, variables, options.rounds), flush=True)
         print(row_tokens.run(database, variables))
 
 
