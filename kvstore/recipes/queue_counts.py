@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from kvstore.client.history.stamps import stamps_call
 from kvstore.client.ops import kv
-from kvstore.client.ops.paging import PAGE_KEYS
+from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.txn import Operation
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
@@ -23,7 +23,7 @@ from kvstore.errors import Compacted
 from kvstore.protocol.recipes import CLAIM, QueueNames, span
 from kvstore.recipes.recipe_base import commit
 
-FIRST_NAMES: Final = 200  # of the first page of a folder. Four such pages fit into one answer, with any keys
+LEAP_NAMES: Final = 1000  # are read before each leap
 _PLAIN_ID: Final = re.compile(rb"[0-9]{3}-([0-9a-f]{16})-[0-9a-f]{4}-[0-9a-f]{16}").fullmatch
 
 
@@ -45,12 +45,13 @@ def count(queue: QueueNames, *, now_ms: int = 0, leaps: bool = False) -> Steps[Q
     """Reads the names of all jobs, as of one revision.
 
     With `leaps`, the node counts the rest of a long folder unread. A foreign key there passes for a job, and
-    so does a claim among the dead jobs.
+    so does a claim among the dead jobs. Each read is then of the present, so a job that moves may count twice
+    or not at all. A read of an earlier revision would pass each finished job that the history still has.
     """
     now_ms = now_ms or (yield kv.status_call()).clock_ms
     while True:
         with suppress(Compacted):  # between two pages
-            return (yield from _Count(queue, now_ms).run(leaps))
+            return (yield from _Count(queue, now_ms, leaps).run())
 
 
 def end_of_priority(queue: QueueNames, job: bytes) -> bytes:
@@ -61,23 +62,23 @@ def end_of_priority(queue: QueueNames, job: bytes) -> bytes:
 class _Count:
     """One attempt to count."""
 
-    def __init__(self, queue: QueueNames, now_ms: int) -> None:
+    def __init__(self, queue: QueueNames, now_ms: int, leaps: bool) -> None:
         self._queue, self._graves = queue, QueueNames(queue.dead)
         self._now_ms, self._now_key = now_ms, queue.later_key(now_ms + 1)
-        self._revision = 0
+        self._leaps = leaps
         self._free = self._taken = self._delayed = self._dead = 0
         self._last: KeyValue | None = None  # a job that is not counted yet, because its claim may follow
         self._oldest: KeyValue | None = None  # of the free jobs in `jobs/`
         self._due_ms = now_ms  # the earliest time of a delayed job
 
-    def run(self, leaps: bool) -> Steps[QueueCounts]:
+    def run(self) -> Steps[QueueCounts]:
         # A dead job may fail again, and wait.
         folders = self._queue.jobs, self._queue.later, self._graves.jobs, self._graves.later
-        reads = tuple(Operation.prefix(folder, limit=FIRST_NAMES, keys_only=True) for folder in folders)
-        first: Any = yield from commit((), reads)
-        self._revision = first.revision
-        for folder, page in zip(folders, first.results, strict=True):
-            yield from self._read_on(folder, page, leaps)
+        reads = tuple(Operation.prefix(folder, count_only=True) for folder in folders)
+        sizes: Any = yield from commit((), reads)
+        for folder, size in zip(folders, sizes.results, strict=True):
+            if size.count:
+                yield from (self._leap_through(folder) if self._leaps else self._read(folder, sizes.revision))
         self._settle()
         since_ms = self._due_ms
         if self._oldest is not None:
@@ -87,20 +88,25 @@ class _Count:
         oldest_seconds = (self._now_ms - since_ms) / 1000
         return QueueCounts(self._free, self._taken, self._delayed, self._dead, oldest_seconds=oldest_seconds)
 
-    def _read_on(self, folder: bytes, page: RangeResult, leaps: bool) -> Steps[None]:
-        limit, (_, end) = FIRST_NAMES, span(folder)
+    def _read(self, folder: bytes, revision: int) -> Steps[None]:
+        pager = Pager([span(folder)], "linearizable", revision=revision, keys_only=True)
+        while (call := pager.next_call()) is not None:
+            page: RangeResult = yield call
+            pager.took(page)
+            for record in page.items:
+                self._take(record)
+
+    def _leap_through(self, folder: bytes) -> Steps[None]:
+        start, end = span(folder)
         while True:
+            page: RangeResult = yield kv.range_call(
+                (start, end), "linearizable", limit=LEAP_NAMES, keys_only=True
+            )
             for record in page.items:
                 self._take(record)
             if not page.more:
                 return
-            last = page.items[-1]
-            start = (yield from self._leap(folder, last)) if leaps else b""
-            limit = FIRST_NAMES if start else min(2 * limit + 1, PAGE_KEYS)
-            rest = start or last.key + b"\0", end
-            page = yield kv.range_call(
-                rest, "linearizable", limit=limit, revision=self._revision, keys_only=True, uncounted=True
-            )
+            start = yield from self._leap(folder, page.items[-1], page.revision)
 
     def _take(self, record: KeyValue) -> None:
         key = record.key
@@ -123,36 +129,36 @@ class _Count:
             if self._oldest is None or job.mod_revision < self._oldest.mod_revision:
                 self._oldest = job
 
-    def _leap(self, folder: bytes, last: KeyValue) -> Steps[bytes]:
-        """Counts jobs that follow `last` without their names. Returns the key after them, or nothing."""
+    def _leap(self, folder: bytes, last: KeyValue, revision: int) -> Steps[bytes]:
+        """Counts jobs that follow `last` without their names, if it can. Returns where to read on."""
         start, end = last.key + b"\0", folder + b":"  # the name of a job begins with a digit
         if folder == self._queue.jobs:
-            if not (yield from self._was_never_taken(last)):
-                return b""
+            if not (yield from self._was_never_taken(last, revision)):
+                return start
             # Workers take jobs in order, so the later ones of this priority are free. They are younger, too.
             end = end_of_priority(self._queue, last.key)
-            self._free += yield from self._keys(start, end)
+            self._free += yield from _keys_in(start, end)
         elif folder == self._queue.later:
             if not self._queue.is_delayed(last.key):
-                return b""
-            self._free += yield from self._keys(start, self._now_key)
-            self._delayed += yield from self._keys(max(start, self._now_key), end)
+                return start
+            self._free += yield from _keys_in(start, self._now_key)
+            self._delayed += yield from _keys_in(max(start, self._now_key), end)
         else:
-            self._dead += yield from self._keys(start, end)
+            self._dead += yield from _keys_in(start, end)
         return max(start, end)
 
-    def _was_never_taken(self, job: KeyValue) -> Steps[bool]:
+    def _was_never_taken(self, job: KeyValue, revision: int) -> Steps[bool]:
         """Tells whether this is a job that has been free since its put. Its id has the revision before."""
         job_id = self._queue.id_of(job.key)
         if job is not self._last or not (put := _PLAIN_ID(job_id)) or int(put[1], 16) != job.mod_revision - 1:
             return False
         traces = job.key + CLAIM, self._queue.tried + job_id  # a claim does not put a large job again
-        found = yield from commit((), tuple(Operation.get(key, revision=self._revision) for key in traces))
+        found = yield from commit((), tuple(Operation.get(key, revision=revision) for key in traces))
         return all(each is None for each in found.results)
 
-    def _keys(self, start: bytes, end: bytes) -> Steps[int]:
-        if start >= end:
-            return 0
-        call = kv.range_call((start, end), "linearizable", revision=self._revision, count_only=True)
-        found: RangeResult = yield call
-        return found.count
+
+def _keys_in(start: bytes, end: bytes) -> Steps[int]:
+    if start >= end:
+        return 0
+    found: RangeResult = yield kv.range_call((start, end), "linearizable", count_only=True)
+    return found.count

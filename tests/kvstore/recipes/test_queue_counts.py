@@ -14,6 +14,7 @@ from kvstore.client import Client
 from kvstore.protocol.recipes import QueueNames
 from kvstore.recipes import Queue, QueueCounts, QueueEmpty, queue_counts
 from kvstore.recipes.queue_upkeep import retry_all
+from kvstore.store.store import Store
 from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 WEEK = 7 * 86_400
@@ -89,7 +90,7 @@ def test_the_age_outlasts_a_compaction_and_is_never_negative(client, queue, cloc
 
 
 def test_a_long_queue_is_counted_without_most_of_its_names(client, queue, monkeypatch):
-    monkeypatch.setattr(queue_counts, "FIRST_NAMES", 4)
+    monkeypatch.setattr(queue_counts, "LEAP_NAMES", 4)
     for options in ({}, {"priority": 7}, {"delay_seconds": 60}):
         queue.put(*"x" * 100, **options)
     Queue(client, "/q/dead").put(*"x" * 100)
@@ -100,9 +101,21 @@ def test_a_long_queue_is_counted_without_most_of_its_names(client, queue, monkey
     assert len(names) < 40
 
 
+def test_a_count_with_leaps_makes_the_node_pass_no_finished_job(client, queue, monkeypatch):
+    monkeypatch.setattr(queue_counts, "LEAP_NAMES", 4)
+    for priority in (1, 1, 1, 2):
+        queue.put(*"x" * 100, priority=priority)
+    for _ in range(10):
+        queue.take().done()
+    monkeypatch.setattr(Store, "slice_as_of", lambda _, *asked: slices.append(asked) or ([], None))
+    slices = []
+    assert leaping(client).free == 390
+    assert [start for start, end, *_ in slices if end] == []
+
+
 @pytest.mark.parametrize("size", [1, 1000])
 def test_a_leap_misses_no_claim_behind_a_job_that_was_given_back(client, queue, monkeypatch, size):
-    monkeypatch.setattr(queue_counts, "FIRST_NAMES", 1)
+    monkeypatch.setattr(queue_counts, "LEAP_NAMES", 1)
     queue.put(*["x" * size] * 9)
     first = queue.take()
     with queue.take():
@@ -113,7 +126,7 @@ def test_a_leap_misses_no_claim_behind_a_job_that_was_given_back(client, queue, 
 @pytest.mark.parametrize("seed", range(4))
 def test_leaps_change_no_result(client, queue, clock, monkeypatch, seed):
     draw, held = random.Random(seed), []
-    monkeypatch.setattr(queue_counts, "FIRST_NAMES", 1 + seed)
+    monkeypatch.setattr(queue_counts, "LEAP_NAMES", 1 + seed)
     with ExitStack() as stack:
         for _ in range(80):
             clock.now += draw.choice((1, 30))

@@ -156,7 +156,7 @@ def test_a_key_that_is_too_long_for_its_recipe_hides_no_other(world, tail):
 
 
 def test_a_foreign_key_among_the_jobs_stops_no_count(world, monkeypatch):
-    monkeypatch.setattr("kvstore.recipes.queue_counts.FIRST_NAMES", 1)
+    monkeypatch.setattr("kvstore.recipes.queue_counts.LEAP_NAMES", 1)
     revision = world.client.put("/other", "").revision
     world.client.put(f"/q/jobs/100-{revision:016x}-".ljust(4096, "x"), "")
     Queue(world.client, "/q").put("x")
