@@ -34,11 +34,11 @@ class Cluster(ObservedCluster):
         return "bench.large.timed_node"
 
     def scrape(self) -> str:
-        """Returns the last node's series."""
+        text = ""
         for address in self.pages.values():
             connection = HTTPConnection(address, timeout=10.0)
             connection.request("GET", "/metrics")
-            text = connection.getresponse().read().decode()
+            text += connection.getresponse().read().decode()
             connection.close()
         return text
 
@@ -46,8 +46,8 @@ class Cluster(ObservedCluster):
         """Returns the share of a core of the nodes and of their servers, and the highest age of counts."""
         before, began, age = self.all_cpu_seconds(), time.monotonic(), 0.0
         for number in range(1, periods + 1):
-            if scrapes and (found := re.search(r'\{of="counts"\} (\S+)', self.scrape())):
-                age = max(age, float(found[1]))
+            if scrapes:
+                age = max(age, *map(float, re.findall(r'\{of="counts"\} (\S+)', self.scrape())))
             time.sleep(max(0.0, began + number * PERIOD_SECONDS - time.monotonic()))
         after, lasted = self.all_cpu_seconds(), time.monotonic() - began
         return 100 * (after[0] - before[0]) / lasted, 100 * (after[1] - before[1]) / lasted, age
@@ -57,7 +57,7 @@ class Cluster(ObservedCluster):
         time.sleep(PERIOD_SECONDS)  # for snapshots to end
         quiet = self.percents(2, scrapes=False)
         began_at = time.time()
-        while line not in self.scrape():
+        while self.scrape().count(line) < len(self.pages):
             assert time.time() < began_at + 120, f"no server shows {line}"
             time.sleep(1)
         time.sleep(PERIOD_SECONDS)
@@ -69,6 +69,10 @@ class Cluster(ObservedCluster):
             f"no turn above {turn:.3f} s of processor time, counts up to {age:.0f} s old"
         )
         return nodes - quiet[0] < MAX_PERCENT and turn < MAX_TURN_SECONDS
+
+
+def results(count: int) -> list[Operation]:
+    return [Operation.put(f"/django/tasks/results/{os.urandom(16).hex()}", "{}") for _ in range(count)]
 
 
 def main() -> int:
@@ -93,9 +97,8 @@ def main() -> int:
             else:
                 Queue(client, QUEUE).put(*[bytes(200)] * BATCH)
         is_met = cluster.measure(f"{chosen.jobs} jobs", chosen.jobs, chosen.periods)
-        for _ in range(0, chosen.keys, BATCH):
-            keys = (f"/django/tasks/results/{os.urandom(16).hex()}" for _ in range(BATCH))
-            client.txn().then(*(Operation.put(key, "{}") for key in keys)).commit()
+        for _ in range(0, chosen.keys, 40 * 50):
+            client.txn().then(*(Operation.nested(then=results(50)) for _ in range(40))).commit()
         if chosen.keys:
             is_met &= cluster.measure(f"and {chosen.keys} keys", chosen.jobs, chosen.periods)
     return int(not is_met)

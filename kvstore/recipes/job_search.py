@@ -26,6 +26,7 @@ from kvstore.recipes.queue_counts import end_of_priority
 from kvstore.recipes.recipe_base import commit
 
 PAGE_NAMES: Final = 4000  # a node answers as many in one step, without a look at deleted keys
+SKIM_NAMES: Final = 250
 _BATCH_KEYS: Final = 64  # a transaction has up to two reads for each
 
 type Span = tuple[bytes, bytes]
@@ -110,9 +111,13 @@ def _usual_spans() -> Steps[list[Span]]:
 
 
 class Search:
-    """One pass over a scope. It may miss what is created meanwhile, and a name within a queue's jobs."""
+    """One pass over a scope. It may miss what is created meanwhile, and a name within a queue's jobs.
 
-    def __init__(self, scope: Scope, *, for_schedules: bool = True) -> None:
+    If it `skims`, it leaves out the rest of each crowded folder, such as one of results or sessions.
+    """
+
+    def __init__(self, scope: Scope, *, for_schedules: bool = True, skims: bool = False) -> None:
+        self._skims = skims
         self._scope = scope
         self._for_schedules = for_schedules
         # Without any right, the node's refusal says so. An empty result would pass for an answer.
@@ -128,9 +133,8 @@ class Search:
     def step(self) -> Steps[None]:
         """Reads the next page. After an error, the next step reads that page again."""
         start, end = self._left[0]
-        page: RangeResult = yield kv.range_call(
-            (start, end), "linearizable", limit=PAGE_NAMES, keys_only=True
-        )
+        limit = SKIM_NAMES if self._skims else PAGE_NAMES
+        page: RangeResult = yield kv.range_call((start, end), "linearizable", limit=limit, keys_only=True)
         self.queues |= self._owners({_queue_of(item.key) for item in page.items if b"/jobs" in item.key})
         self.awaited |= self._owners({_awaited_by(item) for item in page.items if b"/takers/" in item.key})
         if self._for_schedules:
@@ -138,6 +142,8 @@ class Search:
             keys = [key for key in keys if key.startswith(b"/") and key != STATE and self._scope.has(key)]
             self.schedules.update((yield from in_batches(_schedules_of, keys)))
         start = _after(page.items[-1].key) if page.more else end
+        if self._skims and page.more:
+            start = max(start, _after_crowd([item.key for item in page.items[limit // 2 :]]))
         self._left[:1] = [(start, end)] if start < end else []
 
     def _owners(self, names: set[bytes]) -> set[bytes]:
@@ -166,6 +172,15 @@ def _after(key: bytes) -> bytes:
         return key + b"\0"
     queue = QueueNames(name)
     return end_of_priority(queue, key) if queue.is_job(key) else queue.later + b":"
+
+
+def _after_crowd(keys: list[bytes]) -> bytes:
+    """Returns the key after the deepest folder that has all these keys, or nothing if it must be read on."""
+    folder = keys[0].rpartition(b"/")[0] if keys else b""
+    while folder and not keys[-1].startswith(folder + b"/"):
+        folder = folder.rpartition(b"/")[0]
+    has_queues = any(name.startswith(folder) for name in map(_queue_of, keys) if name)
+    return span(folder + b"/")[1] if folder and not has_queues else b""
 
 
 def _schedules_of(keys: Sequence[bytes]) -> Steps[list[bytes]]:

@@ -10,7 +10,7 @@ import time
 from typing import Any, Final, NamedTuple
 
 from kvstore.client import AsyncClient
-from kvstore.http.ui.job_finder import Finder, Meter, Places
+from kvstore.http.ui.job_finder import COUNT_PACE, Finder, Meter, Places
 from kvstore.http.ui.jobs import has_failed, urgent_first
 from kvstore.http.ui.own_rights import OwnRights
 from kvstore.http.ui.shared_readings import SharedReading
@@ -53,7 +53,7 @@ class JobSeries:
         jobs = await meter.run(statuses(places.schedules))
         rows = await meter.run(queue_upkeep.rows_of(places.queues, leaps=True))
         values = self._of_schedules(jobs) | self._of_queues(rows)
-        return _Reading(values, places, read_at, meter.seconds)
+        return _Reading(values, places, read_at, meter.names / COUNT_PACE)
 
     def _of_schedules(self, jobs: list[JobStatus]) -> dict[str, Any]:
         found: dict[str, Any] = {

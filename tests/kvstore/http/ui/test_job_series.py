@@ -124,21 +124,39 @@ def test_an_empty_queue_shows_zeros_while_a_worker_waits_and_for_a_day_after_its
 
 def test_a_large_store_is_searched_at_a_pace_while_known_queues_stay_fresh(world, monkeypatch):
     monkeypatch.setattr(job_search, "PAGE_NAMES", 100)
-    monkeypatch.setattr(job_finder, "NAMES_A_SECOND", 100)  # a page, with its request, each 5 s
+    monkeypatch.setattr(job_finder, "SEARCH_PACE", 25)  # a page, with its request, each 10 s
     fill(world.client, "/results", 2000)
     Queue(world.client, "/z/known").put("x")
     scrape, pages, step = world.serve(), [], job_search.Search.step
     assert scrape()['queue_jobs{name="/z/known",state="waiting"}'] == 1
-    monkeypatch.setattr(job_search.Search, "step", lambda self: pages.append(1) or step(self))
+    monkeypatch.setattr(job_search.Search, "step", lambda self: pages.append(self._skims) or step(self))
     Queue(world.client, "/z/known").put("x")
     Schedule(world.client, "/results/999/deep", 3600).claim()
+    Queue(world.client, "/z/new").put("x")
     series = scrape(after=30)
+    assert series['queue_jobs{name="/z/new",state="waiting"}'] == 1 and pages.count(True) == 2
     assert series['queue_jobs{name="/z/known",state="waiting"}'] == 2 and series["jobs"] == 0
     assert (series['jobs_age_seconds{of="search"}'], series['jobs_age_seconds{of="counts"}']) == (30, 0)
     for _ in range(30):
         scrape(after=1)
-    assert len(pages) <= 14  # of 60 s, and 5 s that it had saved
+    assert pages.count(False) <= 10  # of 30 s, and 60 s that it had saved
+    scrape(after=86_400)
+    assert pages.count(False) <= 17
     assert scrape(after=60)["jobs"] == 1
+
+
+def test_skimming_leaps_over_no_queue_beside_crowded_ones(world, monkeypatch):
+    monkeypatch.setattr(job_search, "SKIM_NAMES", 10)
+    names = {b"/app/queues/%d" % number for number in range(12)}
+    for name in names:
+        Queue(world.client, name).put(*"x" * (1 + name[-1] % 4))
+    fill(world.client, "/app/profiles", 100)
+    search = job_search.Search(job_search.EVERYWHERE, skims=True)
+    for _ in range(5):
+        world.client.lowlevel.run(search.step())
+        if search.is_done:
+            break
+    assert search.queues == names
 
 
 def test_large_values_of_other_keys_called_schedule_hide_no_schedule(world):
