@@ -70,7 +70,8 @@ class Job(Held[AnyClient]):
 
     def remaining(self) -> float:
         """Returns the seconds for which no other worker gets the job."""
-        return max(0.0, min(super().remaining(), self._limit.left()))
+        seconds = min(super().remaining(), self._limit.left())
+        return 0.0 if seconds <= 0 or self._is_ending else seconds
 
     @both.steps
     def done(self, *writes: Operation) -> Steps[None]:
@@ -191,6 +192,11 @@ class Job(Held[AnyClient]):
             client_log().warning("event=job_not_delayed key=%r error=%r", self.key, error)
 
     # -- the claim ---------------------------------------------------------------------------------------
+
+    @property
+    def _is_ending(self) -> bool:
+        """Whether its end is on its way, and may have freed it already."""
+        return bool(self._held._contender.is_ending)
 
     def _send(self, outcome: Outcome, seconds: float | None = None, *, is_late: bool = False) -> Steps[bool]:
         """Ends the claim. Returns False if it was gone."""

@@ -129,6 +129,10 @@ class WorkerJob(Job[AnyClient]):
     def _is_of_parent(self) -> bool:
         return self._held.lease._is_of_parent
 
+    @property
+    def _is_ending(self) -> bool:
+        return self._held.is_ending
+
     def _send(self, outcome: Outcome, seconds: float | None = None, *, is_late: bool = False) -> Steps[bool]:
         claim = self._held
         if self._is_of_parent or not claim.end(outcome):

@@ -398,7 +398,14 @@ TABLE = {
     ),
     "assentd/django/management": Room(()),
     "assentd/django/management/commands": Room(
-        ("assentd.django", "kvstore.client", "kvstore.errors", "kvstore.recipes"), ANYTHING | {"django"}
+        (
+            "assentd.django",
+            "kvstore.client",
+            "kvstore.errors",
+            "kvstore.recipes",
+            "kvstore.system.this_system",
+        ),
+        ANYTHING | {"django"},
     ),
     "kvstore/__init__.py": Room(("assentd.namesakes",)),
     "assentd": Room(

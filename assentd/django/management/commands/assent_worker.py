@@ -6,7 +6,6 @@ May know: Django's commands, threads and signals, and a queue's worker.
 import logging
 import os
 import signal
-import sys
 import threading
 import time
 from argparse import ArgumentParser
@@ -28,6 +27,7 @@ from kvstore.client.arguments import to_seconds
 from kvstore.errors import AssentError
 from kvstore.recipes import Queue, Worker
 from kvstore.recipes.queue_worker import STOP_SECONDS
+from kvstore.system.this_system import after_fork
 
 _LOOK_SECONDS: Final = 0.1
 _EXIT_SECONDS: Final = 2.0  # for the usual exit, which waits for the threads of interrupted tasks
@@ -70,8 +70,7 @@ class Command(BaseCommand):
             for number in (signal.SIGTERM, signal.SIGINT):
                 former = signal.signal(number, lambda number, _: signals.append(number))
                 handlers.callback(signal.signal, number, former)
-            if sys.platform != "win32":
-                os.register_at_fork(after_in_child=handlers.close)  # a task may want to end its children
+            after_fork(handlers.close)  # a task may want to end its children
             self._work(options, signals)
 
     def _work(self, options: dict[str, Any], signals: list[int]) -> None:
