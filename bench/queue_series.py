@@ -26,7 +26,7 @@ MAX_TURN_SECONDS = 0.1
 LOGGED_SECONDS = 0.01
 PERIOD_SECONDS = 15
 BATCH = 125
-QUEUE = "/django/tasks/queues/default"
+QUEUE = "/django/default/queues/default"
 
 
 class Cluster(ObservedCluster):
@@ -72,7 +72,7 @@ class Cluster(ObservedCluster):
 
 
 def results(count: int) -> list[Operation]:
-    return [Operation.put(f"/django/tasks/results/{os.urandom(16).hex()}", "{}") for _ in range(count)]
+    return [Operation.put(f"/django/default/results/{os.urandom(16).hex()}", "{}") for _ in range(count)]
 
 
 def main() -> int:
