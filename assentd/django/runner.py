@@ -166,15 +166,14 @@ class Attempt:
         except BaseException as error:
             if self._job.lost.is_set():
                 return
-            unrecorded = max(0, self._job.attempt - 1 - record.interruptions)
-            retried = len(record.errors) - record.interruptions + unrecorded
+            retried = len(record.errors) - record.interruptions
             if retried >= self._options.retries:
                 self._fail(error)  # in here, since Django's log of the signal shows the exception
                 return
             _log.warning("event=task_retried id=%r task=%r", record.id, record.task, exc_info=True)
             record.add_error(error)
             first = self._options.retry_seconds
-            self._postpone(min(first * 2**retried, max(first, _MAX_RETRY_SECONDS)), has_run=True)
+            self._postpone(min(first * 2**retried, max(first, _MAX_RETRY_SECONDS)))
         else:
             record.return_value = value
             self._finish(SUCCESSFUL)
@@ -199,17 +198,17 @@ class Attempt:
             self._key, self._record.encode(), ttl_seconds=seconds, when=(self._job.is_held(), *when)
         )
 
-    def _postpone(self, seconds: float, *, has_run: bool = False) -> None:
-        self._record.status, is_attempt = READY, False
+    def _postpone(self, seconds: float) -> None:
+        self._record.status = READY
         try:
             self._persist(self._save, awaits_room=False)
-        except _NO_ROOM:  # others need the slot to make room, so the queue counts this run
-            is_attempt = has_run
+        except _NO_ROOM:  # others need the slot to make room, so this run does not count
+            seconds = max(seconds, _PAUSE_SECONDS)
         except TooLarge as error:
             self._fail(error)
             return
         with suppress(MaybeApplied):  # the worker goes on sending it
-            self._job.give_back(is_attempt=is_attempt, delay_seconds=seconds)
+            self._job.give_back(is_attempt=False, delay_seconds=seconds)
 
     def _fail(self, error: BaseException | None) -> None:
         if error is not None:
@@ -219,7 +218,6 @@ class Attempt:
     def _finish(self, status: str) -> None:
         record = self._record
         record.status, record.finished_at = status, stamp()
-        self._job._limit.lift()  # or a result that waits for room would be lost
         try:
             self._persist(self._commit)
         except TooLarge as error:
@@ -244,6 +242,7 @@ class Attempt:
                 if not awaits_room:
                     raise
                 if not is_logged:
+                    self._job._limit.lift()  # or the result would be lost while it waits
                     _log.error("event=result_refused id=%r error=%r", self._record.id, error)
                 is_logged = True
             except AssentError as error:

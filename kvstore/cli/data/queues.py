@@ -63,6 +63,7 @@ def list_queues(invocation: Invocation, path: str | None) -> None:
         _write(invocation, header, [_cells(row)[:width] for row in rows])
     if is_cut:
         output.say(f"assent: these are only {MAX_QUEUES} of the queues: give a longer PATH")
+    if is_cut or scope.lacks_inherited:
         raise click.exceptions.Exit(exit_codes.REFUSED)
 
 

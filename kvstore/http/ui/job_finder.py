@@ -73,6 +73,7 @@ class Places(NamedTuple):
     unless it `is_cut`. A queue may be empty by now, and a schedule removed."""
 
     queues: list[bytes]
+    filled: list[bytes]  # the queues in which the search has seen a job
     schedules: list[bytes]
     scope: Scope
     is_cut: bool
@@ -148,7 +149,8 @@ class Finder:
             schedules = sorted({name for it in searches for name in it.schedules})
             is_cut = max(len(queues), len(schedules)) > MAX_FOUND
             age_seconds = time.monotonic() - whole.last_began_at
-            return Places(queues[:MAX_FOUND], schedules[:MAX_FOUND], scope, is_cut, age_seconds)
+            filled = sorted({name for it in searches for name in it.queues})
+            return Places(queues[:MAX_FOUND], filled, schedules[:MAX_FOUND], scope, is_cut, age_seconds)
 
     def _remember(self, queues: set[bytes], now: float) -> list[bytes]:
         """Adds former queues, so that their series go on: one whose workers keep up is mostly empty."""

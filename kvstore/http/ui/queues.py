@@ -44,9 +44,10 @@ class Queues:
             rows, is_cut = await self._client.lowlevel.run(queue_upkeep.list_queues(below(path), MAX_QUEUES))
         else:
             places = await self._finder.places()
-            rows = await self._client.lowlevel.run(queue_upkeep.rows_of(places.queues[:MAX_QUEUES]))
+            names = [*dict.fromkeys(places.filled + places.queues)][:MAX_QUEUES]
+            rows = await self._client.lowlevel.run(queue_upkeep.rows_of(sorted(names)))
             rows = [row for row in rows if row.waiting or row.delayed or row.claimed or row.dead]
-            is_cut, lacking = len(places.queues) > MAX_QUEUES, places.lacks("queues")
+            is_cut, lacking = len(places.filled) > MAX_QUEUES, places.lacks("queues")
         cut = gaps.cut(f"only {MAX_QUEUES} of the queues were read. A longer path shows others", "queues")
         return rows, [*lacking, cut if is_cut else None]
 

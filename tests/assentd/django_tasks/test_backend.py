@@ -252,9 +252,35 @@ def test_a_retry_keeps_no_slot_in_a_full_quota(site):
     failing, healthy = held.enqueue(), echo.enqueue()
     site.client.quotas.set("/django/default", keys=1)
     site.work()
+    next_run()[1].put(OSError())
+    assert finished(healthy).status == "SUCCESSFUL"
+    site.client.quotas.remove("/django/default")
     for _ in range(2):
         next_run()[1].put(OSError())
-    assert (finished(failing).status, finished(healthy).status) == ("FAILED", "SUCCESSFUL")
+    assert kinds(finished(failing)) == [OSError] * 2
+
+
+def test_an_attempt_that_never_began_uses_no_retry(site):
+    site.configure(retries=1, retry_seconds=0)
+    result = held.enqueue()
+    Queue(site.client, QUEUE).take().give_back()
+    site.work()
+    for order in (OSError(), "done"):
+        next_run()[1].put(order)
+    assert finished(result).return_value == "done"
+
+
+def test_the_limit_of_time_also_holds_for_the_receivers_of_the_last_signal(site):
+    def hear(**_):
+        left.extend(job._limit.left() for job in worker._slots.running)
+
+    site.configure(max_seconds=600)
+    left, worker = [], site.work()
+    signals.task_finished.connect(hear)
+    echo.enqueue()
+    wait_for(lambda: left)
+    signals.task_finished.disconnect(hear)
+    assert left[0] < 600
 
 
 def test_a_last_attempt_that_hangs_holds_up_no_other(site):

@@ -88,6 +88,9 @@ def test_a_list_that_is_narrowed_to_the_paths_says_so(tmp_path, processes):
         for command in ("queue", "jobs"):
             lines = CliRunner().invoke(cli, ["--timeout=30", option, "-wsimple", command]).stdout.splitlines()
             assert [line.split()[0] for line in lines] == ["/bank/mails", "/shop/mails"]
+        root.users.add("role", read="/other")
+        root.users.include("paths", "role")
+        assert "may not have been searched" in run("list", option, expect=exit_codes.REFUSED).stderr
 
 
 def test_dead_jobs_are_shown_one_a_line_with_their_errors_as_text(ids):

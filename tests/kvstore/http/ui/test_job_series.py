@@ -129,7 +129,13 @@ def test_a_large_store_is_searched_at_a_pace_while_known_queues_stay_fresh(world
     Queue(world.client, "/z/known").put("x")
     scrape, pages, step = world.serve(), [], job_search.Search.step
     assert scrape()['queue_jobs{name="/z/known",state="waiting"}'] == 1
-    monkeypatch.setattr(job_search.Search, "step", lambda self: pages.append(self._skims) or step(self))
+
+    def counted(search):
+        if search._scope == job_search.EVERYWHERE:
+            pages.append(search._skims)
+        return step(search)
+
+    monkeypatch.setattr(job_search.Search, "step", counted)
     Queue(world.client, "/z/known").put("x")
     Schedule(world.client, "/results/999/deep", 3600).claim()
     Queue(world.client, "/z/new").put("x")
@@ -143,6 +149,24 @@ def test_a_large_store_is_searched_at_a_pace_while_known_queues_stay_fresh(world
     scrape(after=86_400)
     assert pages.count(False) <= 17
     assert scrape(after=60)["jobs"] == 1
+
+
+def test_costly_counts_and_a_slow_search_delay_no_schedule_below_jobs(world, monkeypatch):
+    for pace in ("job_series.COUNT_PACE", "job_finder.SEARCH_PACE", "job_finder.SKIM_PACE"):
+        monkeypatch.setattr(f"kvstore.http.ui.{pace}", 0.01)
+    Queue(world.client, "/mails").put("x")
+    scrape = world.serve()
+    assert [scrape()["jobs"] for _ in range(3)] == [0] * 3
+    Schedule(world.client, "report", 3600).claim()
+    assert scrape()["jobs"] == 1
+
+
+def test_empty_queues_hide_no_full_one_from_the_page(world, monkeypatch):
+    monkeypatch.setattr("kvstore.http.ui.queues.MAX_QUEUES", 1)
+    lease = world.client.lease(10**6)
+    world.client.put(f"/idle/takers/{lease.id:x}", "delays", lease=lease)
+    Queue(world.client, "/mails").put("x")
+    assert "/mails" in (text := world.serve().text("/api/queues")) and "only 1" not in text
 
 
 def test_skimming_leaps_over_no_queue_beside_crowded_ones(world, monkeypatch):

@@ -87,4 +87,4 @@ def test_requests_share_a_reading(cluster, monkeypatch):
     monkeypatch.setattr("kvstore.http.ui.job_series.COUNT_PACE", 1e-6)
     monkeypatch.setattr(SharedReading, "_renew", lambda self: readings.append(self) or read(self))
     answers(cluster, "/metrics", "/metrics/jobs", "/metrics")
-    assert len(readings) == 1
+    assert len(readings) == len(set(readings)) == 2  # of the schedules, and of the queues
