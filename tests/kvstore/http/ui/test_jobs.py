@@ -85,6 +85,7 @@ def test_jobs_that_cannot_be_read_are_not_reported_as_well(cluster):
 def test_requests_share_a_reading(cluster, monkeypatch):
     readings, read = [], SharedReading._renew
     monkeypatch.setattr("kvstore.http.ui.job_series.COUNT_PACE", 1e-6)
+    monkeypatch.setattr("kvstore.http.ui.job_series._SCHEDULES_PACE", 1e-6)
     monkeypatch.setattr(SharedReading, "_renew", lambda self: readings.append(self) or read(self))
     answers(cluster, "/metrics", "/metrics/jobs", "/metrics")
     assert len(readings) == len(set(readings)) == 2  # of the schedules, and of the queues
