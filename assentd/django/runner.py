@@ -115,7 +115,9 @@ class Attempt:
             self._persist(job.done, Operation.delete(self._backend.mark_key(record.id)))
             return
         if job.attempt - record.job_attempt > _MAX_SILENT_ATTEMPTS:
-            self._fail(TaskInterrupted(f"{_MAX_SILENT_ATTEMPTS} attempts have ended without a trace"))
+            self._fail(
+                TaskInterrupted(f"{_MAX_SILENT_ATTEMPTS} attempts have died, or found no room for a note")
+            )
             return
         if record.status == RUNNING and job.attempt > record.job_attempt:
             reason = f"the worker {record.worker_ids[-1]} died or lost the task, or its time was over"
@@ -173,7 +175,7 @@ class Attempt:
             _log.warning("event=task_retried id=%r task=%r", record.id, record.task, exc_info=True)
             record.add_error(error)
             first = self._options.retry_seconds
-            self._postpone(min(first * 2**retried, max(first, _MAX_RETRY_SECONDS)))
+            self._postpone(min(first * 2**retried, max(first, _MAX_RETRY_SECONDS)), has_run=True)
         else:
             record.return_value = value
             self._finish(SUCCESSFUL)
@@ -198,17 +200,18 @@ class Attempt:
             self._key, self._record.encode(), ttl_seconds=seconds, when=(self._job.is_held(), *when)
         )
 
-    def _postpone(self, seconds: float) -> None:
-        self._record.status = READY
+    def _postpone(self, seconds: float, *, has_run: bool = False) -> None:
+        self._record.status, is_attempt = READY, False
         try:
             self._persist(self._save, awaits_room=False)
-        except _NO_ROOM:  # others need the slot to make room, so this run does not count
-            seconds = max(seconds, _PAUSE_SECONDS)
+        except _NO_ROOM as error:  # others need the slot to make room, so only the queue counts this run
+            _log.error("event=retry_unrecorded id=%r error=%r", self._record.id, error)
+            seconds, is_attempt = max(seconds, _PAUSE_SECONDS), has_run
         except TooLarge as error:
             self._fail(error)
             return
         with suppress(MaybeApplied):  # the worker goes on sending it
-            self._job.give_back(is_attempt=False, delay_seconds=seconds)
+            self._job.give_back(is_attempt=is_attempt, delay_seconds=seconds)
 
     def _fail(self, error: BaseException | None) -> None:
         if error is not None:
@@ -218,6 +221,7 @@ class Attempt:
     def _finish(self, status: str) -> None:
         record = self._record
         record.status, record.finished_at = status, stamp()
+        self._job._limit.lift()  # or a result that waits for room or for the cluster would be lost
         try:
             self._persist(self._commit)
         except TooLarge as error:
@@ -226,6 +230,7 @@ class Attempt:
             record.status, record.return_value, record.errors = FAILED, None, []
             record.add_error(TooLarge(f"the task's result or errors are too large to be stored: {error}"))
             self._persist(self._commit)
+        self._job._renew_limit()  # a receiver may hang, too
         task_finished.send_robust(type(self._backend), task_result=self._result())
 
     def _commit(self) -> None:
@@ -242,7 +247,6 @@ class Attempt:
                 if not awaits_room:
                     raise
                 if not is_logged:
-                    self._job._limit.lift()  # or the result would be lost while it waits
                     _log.error("event=result_refused id=%r error=%r", self._record.id, error)
                 is_logged = True
             except AssentError as error:

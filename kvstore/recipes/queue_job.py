@@ -155,6 +155,11 @@ class Job(Held[AnyClient]):
         if self._is_given_up or not (yield from self._send(outcome, seconds, is_late=is_late)):
             raise NotHeld(self._held.key)
 
+    def _renew_limit(self) -> None:
+        self._limit.cancel()
+        self._limit = TimeLimit(self._client, self._queue._max_seconds, self._end_late)
+        self._limit.start()
+
     def _end_late(self) -> Steps[None]:
         """The claim ends in the transaction that moves the job, so that done() cannot succeed after it."""
         if self._is_over or not self._held.remaining():

@@ -20,7 +20,7 @@ from kvstore.http.ui import gaps
 from kvstore.http.ui.own_rights import OwnRights
 from kvstore.recipes.job_search import Scope, Search
 
-# Names a second. Three servers that use up all three paces take less than 2 % of a core from the nodes.
+# Names a second. At three servers, these three paces take less than 2 % of a core from the nodes.
 SEARCH_PACE: Final = 400
 SKIM_PACE: Final = 200
 COUNT_PACE: Final = 500

@@ -21,7 +21,7 @@ from kvstore.recipes.schedules.jobs import statuses
 from kvstore.recipes.schedules.keys import JOBS_PATH
 
 MAX_NAMED: Final = 200  # queues with series of their own. The others share those with an empty name
-_SCHEDULES_PACE: Final = 5000  # names a second. Only thousands of schedules use it up
+_SCHEDULES_PACE: Final = 5000  # names a second. Thousands of schedules, or of keys below /jobs, use it up
 _USUAL_PATH: Final = JOBS_PATH.encode()
 _STATES: Final = "waiting", "delayed", "claimed", "dead"
 

@@ -260,6 +260,29 @@ def test_a_retry_keeps_no_slot_in_a_full_quota(site):
     assert kinds(finished(failing)) == [OSError] * 2
 
 
+def test_retries_end_in_a_quota_that_stays_full(site, monkeypatch):
+    monkeypatch.setattr(runner, "_MAX_SILENT_ATTEMPTS", 2)
+    site.configure(retries=1, retry_seconds=0)
+    result = held.enqueue()
+    site.client.quotas.set("/django/default", keys=1)
+    site.work()
+    for _ in range(2):
+        next_run()[1].put(OSError())
+    assert finished(result).status == "FAILED"
+
+
+def test_the_limit_of_time_does_not_count_an_outage_after_the_run(site):
+    site.configure(max_seconds=600)
+    result, worker = held.enqueue(), site.work()
+    _, orders = next_run()
+    [job] = worker._slots.running
+    site.cluster.lead(None)
+    orders.put("kept")
+    wait_for(lambda: job._limit.left() > 600)
+    site.cluster.lead("n1")
+    assert finished(result).return_value == "kept"
+
+
 def test_an_attempt_that_never_began_uses_no_retry(site):
     site.configure(retries=1, retry_seconds=0)
     result = held.enqueue()
