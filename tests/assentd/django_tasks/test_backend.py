@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from assentd.django import TaskInterrupted, runner
 from assentd.django.records import FORMAT, Record
 from kvstore.errors import TooLarge
-from kvstore.recipes import Queue
+from kvstore.recipes import Queue, queue_keys
 from tests.assentd.django_tasks import tasks
 from tests.assentd.django_tasks.tasks import echo, held
 from tests.golden.catalog import HERE
@@ -281,6 +281,13 @@ def test_the_limit_of_time_does_not_count_an_outage_after_the_run(site):
     wait_for(lambda: job._limit.left() > 600)
     site.cluster.lead("n1")
     assert finished(result).return_value == "kept"
+
+
+def test_a_task_without_a_record_is_found_while_its_job_moves(site, monkeypatch):
+    result, read = echo.enqueue(), queue_keys.read
+    job = Queue(site.client, QUEUE).take()
+    monkeypatch.setattr(queue_keys, "read", lambda key: job.give_back(delay_seconds=600) or read(key))
+    assert status(result) == "READY"
 
 
 def test_an_attempt_that_never_began_uses_no_retry(site):
