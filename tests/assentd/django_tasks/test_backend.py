@@ -4,6 +4,7 @@ import asyncio
 import json
 import sys
 from datetime import UTC, datetime, timedelta
+from queue import SimpleQueue
 
 import pytest
 from django.core import checks
@@ -29,6 +30,11 @@ QUEUE = "/django/default/queues/default"
 def short_pauses(monkeypatch):
     monkeypatch.setattr(runner, "_PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(runner, "_LOOK_SECONDS", 0.01)
+
+
+@pytest.fixture(autouse=True)
+def own_runs(monkeypatch):
+    monkeypatch.setattr(tasks, "runs", SimpleQueue())
 
 
 @pytest.fixture
@@ -248,12 +254,21 @@ def test_a_refused_result_outlasts_the_limit_of_time(site, caplog):
 
 
 def test_a_retry_keeps_no_slot_in_a_full_quota(site):
-    site.configure(retries=1, retry_seconds=0)
-    failing, healthy = held.enqueue(), echo.enqueue()
+    site.configure(retries=1, retry_seconds=600)  # or the retry may come before the healthy task
+    _, healthy = held.enqueue(), echo.enqueue()
     site.client.quotas.set("/django/default", keys=1)
     site.work()
     next_run()[1].put(OSError())
     assert finished(healthy).status == "SUCCESSFUL"
+
+
+def test_a_retry_that_a_full_quota_left_unrecorded_is_not_counted(site, caplog):
+    site.configure(retries=1, retry_seconds=0)
+    failing = held.enqueue()
+    site.client.quotas.set("/django/default", keys=1)
+    site.work()
+    next_run()[1].put(OSError())
+    wait_for(lambda: "event=retry_unrecorded" in caplog.text)
     site.client.quotas.remove("/django/default")
     for _ in range(2):
         next_run()[1].put(OSError())
