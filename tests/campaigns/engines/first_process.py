@@ -15,7 +15,7 @@ from tests.lab import namespaces as linux
 
 CGROUPS = Path("/sys/fs/cgroup")
 ENGINE_LOG = "/var/log/dockerd.log"
-VARIABLES = {"PATH": "/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C.UTF-8"}
+VARIABLES = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C.UTF-8"}
 DETACH = 2
 
 

@@ -4,6 +4,7 @@ import configparser
 import fcntl
 import hashlib
 import platform
+import shlex
 import shutil
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.campaigns.engines.shell import block
 from tests.project.tree import LAST_RELEASE, ROOT
 
 MAKING_SECONDS = 1800
@@ -31,10 +33,16 @@ _APT = """chroot "$1" sh -ec 'mkdir /packages && cd /packages && \
 apt-get -o APT::Sandbox::User=root download tini
   apt-cache show tini | sed "s|^Filename: .*/|Filename: ./|" > Packages
   echo "deb [trusted=yes] file:/packages ./" > /etc/apt/sources.list' """
-# Debian's is too old.
-NEWER_PYTHON = f"""micromamba create --quiet --yes --always-copy --override-channels --channel conda-forge \
+# The image python:3.15-slim has Python under all its names.
+IMAGE_PYTHON = f"""micromamba create --quiet --yes --always-copy --override-channels --channel conda-forge \
   --prefix "$1/opt/python" --relocate-prefix /opt/python python={PYTHON} pip &&
   for each in python python3 python{PYTHON}; do ln -sf /opt/python/bin/python3 "$1/usr/bin/$each"; done """
+# A machine has only what the manual's lines give it. They borrow micromamba, and this machine's trust.
+_MANUAL_PYTHON = f"""cp "$(command -v micromamba)" "$1/usr/bin" &&
+  cp /etc/ssl/certs/ca-certificates.crt "$1/tmp/trusted.pem" &&
+  chroot "$1" env -i HOME=/root PATH=/usr/bin:/bin MAMBA_SSL_VERIFY=/tmp/trusted.pem \
+    sh -ec {shlex.quote(block("docs/deployment.md", "micromamba create"))} > /dev/null &&
+  rm --recursive "$1/usr/bin/micromamba" "$1/tmp/trusted.pem" && find "$1/root" -mindepth 1 -delete """
 
 
 @dataclass(frozen=True)
@@ -42,11 +50,11 @@ class Root:
     name: str
     suite: str
     packages: tuple[str, ...]
-    hooks: tuple[str, ...] = (_PIP, NEWER_PYTHON)  # shell lines that finish the system in "$1"
+    hooks: tuple[str, ...] = (_PIP, _MANUAL_PYTHON)  # shell lines that finish the system in "$1"
 
 
 # Stands in for the image python:3.15-slim, which only a registry has.
-BASE = Root("base", "trixie", _BASICS, (_PIP, _APT, NEWER_PYTHON))
+BASE = Root("base", "trixie", _BASICS, (_PIP, _APT, IMAGE_PYTHON))
 ENGINE = Root("engine", "trixie", (*_TOOLS, *_DOCKER, "etcd-client"))
 SYSTEMD_257 = Root("systemd-257", "trixie", (*_MACHINE, "etcd-client"))
 SYSTEMD_247 = Root("systemd-247", "bullseye", _MACHINE)

@@ -275,8 +275,16 @@ def from_the_last_release(root, lab):
         machine.run(old_block("-m venv"))
         make_keys(machine)
         fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
-        machine.run(f"{old_block('s/true/false/')}\nassent --timeout 120 put /old {SECRET}")
-        for words in ("user add", "assent/backup.key", "--now assent-backup", "systemd/archive.env", "chown"):
+        machine.run(old_block("/etc/assent/ && systemctl enable"))
+        machine.run(old_block("--keys root.key --timeout 30 cluster init"))
+        machine.run(f"assent --timeout 120 put /old {SECRET}")
+        for words in (
+            "root.key user add",
+            "assent/backup.key",
+            "--now assent-backup",
+            "systemd/archive.env",
+            "chown",
+        ):
             machine.run(old_block(words))
         fill_in(machine, "archive.env", ARCHIVE=ARCHIVE)
         edit(machine, "assent-archive", old_block("ReadWritePaths"))
@@ -338,7 +346,7 @@ def new_cluster(root, lab):
         return "for etcd's clients and the web UI"
 
     def the_node_restores_an_archive_from_a_bucket():
-        machine.run(f"systemd-run --working-directory ~/source/tests/archive python3 -c '{BUCKET_SERVER}'")
+        machine.run(f"systemd-run --working-directory ~/source/tests/archive python3.15 -c '{BUCKET_SERVER}'")
         for words in (
             "user add",
             "/etc/assent/backup.key",

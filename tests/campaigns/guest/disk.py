@@ -24,7 +24,7 @@ _SMALL_INITRD = """chroot "$1" sh -ec 'cd /etc/initramfs-tools
   printf "%s\\n" MODULES=list RESUME=none FSTYPE=ext4 > conf.d/small
   printf "%s\\n" virtio_pci virtio_blk ext4 >> modules
   update-initramfs -u' """
-SYSTEM = roots.Root("guest", "trixie", _PACKAGES, (_SMALL_INITRD, roots.NEWER_PYTHON))
+SYSTEM = roots.Root("guest", "trixie", _PACKAGES, (_SMALL_INITRD, roots.IMAGE_PYTHON))
 
 # These would only cost time at each boot.
 _IDLE_UNITS = """{apt-daily,apt-daily-upgrade,e2scrub_all,xfs_scrub_all,fstrim,dpkg-db-backup}.timer \
