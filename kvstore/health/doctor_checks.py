@@ -439,7 +439,7 @@ def _disks(cluster: SeenCluster) -> Iterator[CheckResult]:
             continue
         scarce = True
         found = f"{status.node} has {free >> 20} MiB free, and needs {wanted >> 20}"
-        remedy = "Make room on that disk. Otherwise it will refuse puts."
+        remedy = "Make room on that disk. Otherwise puts will be refused, or the node will fall behind."
         yield CheckResult(ERROR if status.space == "low" else WARNING, "disk space", found, remedy)
     if not scarce:
         least = min(_with_data(cluster), key=lambda status: status.space_free_bytes)

@@ -91,7 +91,8 @@ def _shortages(statuses: Collection[NodeStatus]) -> Iterator[Finding]:
             yield Finding("quota_exceeded", "", sentence=f"{what}: {sizes}, says the leader {status.node}")
         if status.node in low:
             sizes = f"{status.space_free_bytes >> 20} MiB free, {status.space_wanted_bytes >> 20} MiB wanted"
-            what = f"the disk of {status.node} is nearly full, so puts are refused"
+            effect = "puts are refused" if status.node in status.space_low else "it may fall behind"
+            what = f"the disk of {status.node} is nearly full, so {effect}"
             yield Finding("space_low", status.node, sentence=f"{what}: {sizes}")
     reported = {node for status in statuses for node in status.space_low}
     yield from (Finding("space_low", node) for node in sorted(reported - low))

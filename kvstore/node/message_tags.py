@@ -9,7 +9,7 @@ from actors import (
 )
 from kvstore.gateway.alarms.members_behind import BehindNotice
 from kvstore.gateway.alarms.memory_alarm import MemoryNotice
-from kvstore.gateway.alarms.space_alarm import SpaceNotice
+from kvstore.gateway.alarms.space_alarm import CrowdedNotice, SpaceNotice
 from kvstore.gateway.allowed_public_keys import KnownKeys
 from kvstore.gateway.cluster.clocks import ClockReading
 from kvstore.gateway.cluster.cluster_version import KnownVersion, VersionApplied
@@ -36,6 +36,7 @@ PEER_TAGS: Final[dict[type, int]] = {
     Introduction: 138,
     BehindNotice: 139,
     SourceEnd: 140,
+    CrowdedNotice: 141,
     Forwarded: 148,
     Returned: 149,
     OpenChannels: 150,

@@ -92,8 +92,9 @@ REMEDIES: Final = {
     ),
     "space_low": Remedy(
         "bad",
-        "The disk of {subject} is nearly full: puts are refused",
-        "Make room on that disk, or delete keys and then discard their history:",
+        "The disk of {subject} is nearly full",
+        "Make room on that disk. If the store fills it, puts are refused: delete keys and then discard their "
+        "history:",
         "assent compact {revision} --log",
         alarm_after_seconds=10.0,  # a snapshot may free the space within this time
     ),

@@ -53,7 +53,9 @@ def check_target(core: Core, leader: Leader, target: NodeId) -> None:
     if leader.progress[target].priority == 0:
         raise TransferRefused(TransferReason.NEVER_LEADS, f"{target} has priority 0")
     if leader.progress[target].is_late:
-        detail = f"{target} has not applied yet what it missed, and all would wait for that"
+        detail = (
+            f"{target} has not applied yet what it missed, and all would wait for that, or its disk is full"
+        )
         raise TransferRefused(TransferReason.STILL_APPLYING, detail)
 
 
@@ -70,14 +72,15 @@ def best_successor(core: Core, leader: Leader) -> NodeId | None:
 
 def preferred_successor(core: Core, leader: Leader) -> NodeId | None:
     """The live voter with the highest priority above this node's. It must have all committed entries, and few
-    left to apply."""
+    left to apply. A node that lacks room makes way for any priority."""
+    own_priority = 0 if core.lacks_room else core.config.priority
     fit = [
         (progress.priority, progress.match_index, node_id)
         for node_id, progress in leader.progress.items()
         if node_id in core.configuration.voters
         and progress.is_live
         and not progress.is_late
-        and progress.priority > core.config.priority
+        and progress.priority > own_priority
         and progress.match_index >= core.commit_index
     ]
     return max(fit)[2] if fit else None

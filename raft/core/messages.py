@@ -96,7 +96,7 @@ class HeartbeatResponse:
     term: Term
     round: int
     priority: int = 1  # the sender's election priority; with 0 it never leads
-    is_late: bool = False  # the sender has many entries left to apply, and should not lead yet
+    is_late: bool = False  # the sender should not lead: it has much left to apply, or lacks room
 
 
 @dataclass(slots=True)

@@ -99,7 +99,7 @@ class Progress:
         self.was_active = False  # heard in the election timeout before that
         self.priority = 1  # the peer's election priority, as last reported
         self.is_attended = False  # the peer reported that somebody watches or reads there
-        self.is_late = False  # the peer reported that it has many entries left to apply
+        self.is_late = False  # the peer reported that it has many entries left to apply, or lacks room
         self.sender: SnapshotSender | None = None  # never None in SNAPSHOT, always None otherwise
         self.catch_up_index: Index = 0  # the end of the log when it was last sent a snapshot
         self._stalled_timeouts = 0  # election timeouts in which the peer owed answers and gave none

@@ -217,6 +217,10 @@ class Preallocation:
         """Whether there is room for a segment that is not indispensable."""
         return not self._is_paused and free_bytes >= 2 * self._reserve_bytes
 
+    def holds(self, needed_bytes: int) -> bool:
+        """Whether a segment of this size is ready, and so needs no room."""
+        return needed_bytes <= max(self._spare.filled, self._reserve_bytes if self._reserve.is_whole else 0)
+
     def load(self) -> None:
         self._reserve.load()
 

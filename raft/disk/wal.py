@@ -63,6 +63,7 @@ FIRST_FILL_BYTES = 1 << 20
 # write several slices of the snapshot.
 DRAFT_ROOM_SLICES = 8
 PAGE_BYTES = 4096
+VOTES_BYTES = 64 << 10  # what has_room() keeps for the records that cannot be refused
 
 
 class WriteAheadLog(BaseStorage):
@@ -330,6 +331,20 @@ class WriteAheadLog(BaseStorage):
         free_bytes = max(0, free_bytes - preallocation.owed_bytes())
         is_yielding, spare_bytes = preallocation.is_yielding, preallocation.spare_bytes()
         return Space(free_bytes, wanted_bytes, gave_up, len(segments) - 1, is_yielding, spare_bytes)
+
+    def is_crowded(self) -> bool:
+        try:
+            return self._disk.attempt(self._directory, self._disk.files.is_crowded, self._directory)
+        except DiskFull:  # no descriptor is left
+            return False
+
+    def has_room(self, size_bytes: int) -> bool:
+        assert self._writer is not None, "the log is not open"
+        needed_bytes = 2 * size_bytes + VOTES_BYTES  # records are longer than their entries
+        if self._writer.end + needed_bytes <= self._capacity or self._preallocation.holds(needed_bytes):
+            return True
+        free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
+        return self._preallocation.has_room(free_bytes - needed_bytes)
 
     def read_snapshot(self, index: Index, offset: int, size_bytes: int) -> bytes:
         return self._snapshots.read(index, offset, size_bytes)

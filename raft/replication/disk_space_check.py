@@ -68,6 +68,7 @@ class DiskSpace:
         self._threshold = SpaceThreshold(reserve_bytes)
         # As the last check found them:
         self.free_bytes = 0
+        self.is_crowded = False  # see SpaceChanged
         self.spent_segments = 0  # see Space
         self.spare_bytes = 0  # likewise
         self._log_bytes = 0
@@ -96,7 +97,8 @@ class DiskSpace:
         self.free_bytes, self.spent_segments = space.free_bytes, space.spent_segments
         has_changed = threshold.judge(space)
         self._growth_bytes = max(MIN_GROWTH_BYTES, (space.free_bytes - threshold.wanted_bytes) // 2)
-        if not (has_changed or (has_passed_mark and threshold.is_low)):
+        was_crowded, self.is_crowded = self.is_crowded, threshold.is_low and self._storage.is_crowded()
+        if not (has_changed or (has_passed_mark and threshold.is_low) or was_crowded != self.is_crowded):
             return
         (log.warning if threshold.is_low else log.info)(
             "space=%s free_bytes=%d wanted_bytes=%d",
@@ -104,7 +106,7 @@ class DiskSpace:
             space.free_bytes,
             threshold.wanted_bytes,
         )
-        self._send_local("gateway", SpaceChanged(threshold.is_low, space.free_bytes))
+        self._send_local("gateway", SpaceChanged(threshold.is_low, space.free_bytes, self.is_crowded))
 
     def fields(self) -> dict[str, object]:
         """Returns the disk's fields for the node's status."""

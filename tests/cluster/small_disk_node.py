@@ -4,6 +4,7 @@
 
 `DIR.quota` holds the number of bytes that all files below DIR may take; it is read again at each call that
 needs room, so that a test may take room away, or make some. Without it the disk is as large as it is.
+If `DIR.crowded` exists, other programs have taken the rest of the disk.
 SMALL_DISK_SEGMENT_BYTES in the environment makes segments of the log as small as such a disk wants them.
 """
 
@@ -18,6 +19,7 @@ from kvstore.cli import main
 from raft.disk.file_system import OsFiles
 
 SUFFIX = ".quota"
+CROWDED_SUFFIX = ".crowded"
 SEGMENT_BYTES = "SMALL_DISK_SEGMENT_BYTES"
 
 
@@ -38,6 +40,9 @@ class SmallDisk(OsFiles):
 
     def free_bytes(self, path: Path) -> int:
         return min(max(0, self._room(path)), super().free_bytes(path))
+
+    def is_crowded(self, directory: Path) -> bool:
+        return directory.parent.with_name(directory.parent.name + CROWDED_SUFFIX).exists()
 
     def _room(self, path: Path) -> int:
         for home in (path, *path.parents):

@@ -19,7 +19,7 @@ from kvstore.client import Client
 from kvstore.errors import MaybeApplied, NotApplied, SpaceExceeded
 from kvstore.testing.ports import free_ports
 from raft.disk.snapshot_files import DRAFT_NAME
-from tests.cluster.small_disk_node import SEGMENT_BYTES, SUFFIX, used_bytes
+from tests.cluster.small_disk_node import CROWDED_SUFFIX, SEGMENT_BYTES, SUFFIX, used_bytes
 from tests.harness.process_cluster import ROOT, ProcessCluster
 
 VALUE = b"x" * 20_000
@@ -152,6 +152,47 @@ def test_a_disk_that_is_full_altogether_loses_nothing_and_the_others_go_on(tmp_p
         with Client([cluster.client_endpoints[victim]], timeout_seconds=20) as own:
             kept = {item.key.decode() for item in own.prefix("/a/", consistency="local").items}
         assert kept == set(done[:10])
+
+
+def let_others_fill(cluster: ProcessCluster, name: str) -> None:
+    home = cluster.data_directory(name)
+    home.with_name(home.name + CROWDED_SUFFIX).touch()
+    set_quota(cluster, name, 1)
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_disk_that_others_filled_falls_behind_and_catches_up(tmp_path: Path, leads: bool) -> None:
+    with small_disks(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        leader = cluster.wait_for_leader()
+        victim = leader if leads else next(name for name in cluster.names if name != leader)
+        let_others_fill(cluster, victim)
+        for number in range(48):  # more than its segment and its reserve take
+            client.put(f"/a/{number}", b"x" * 250_000)
+        own, ahead = cluster.status(victim), cluster.status(cluster.wait_for_leader())
+        assert own is not None and ahead is not None
+        assert own["space"] == "low" and own["last_index"] < ahead["last_index"]
+        assert ahead["space_low"] == []
+        cluster.kill(victim)
+        cluster.start(victim)
+        client.put("/a/last", b"")
+        cluster.wait_for("its report", lambda: (cluster.status(victim) or {}).get("space") == "low")
+        set_quota(cluster, victim, 1 << 40)
+        cluster.wait_until_caught_up(victim)
+        with Client([cluster.client_endpoints[victim]], timeout_seconds=20) as near:
+            assert near.get("/a/last", consistency="local") is not None
+
+
+def test_a_disk_that_others_filled_keeps_its_room_for_deletes_if_it_is_needed(tmp_path: Path) -> None:
+    with small_disks(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        leader = cluster.wait_for_leader()
+        victim, other = (name for name in cluster.names if name != leader)
+        client.put("/a", VALUE)
+        let_others_fill(cluster, victim)
+        cluster.kill(other)
+        cluster.wait_for("the refusal", lambda: _refuses(client))
+        assert client.delete("/a").deleted == 1
+        cluster.start(other)
+        cluster.wait_for("its end", lambda: not _refuses(client))
 
 
 def test_a_write_that_fails_ends_the_process_and_nothing_is_acknowledged_after_it(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from actors import Actor
 from kvstore.gateway.alarms.alarm_list import Alarms
 from kvstore.gateway.alarms.memory_alarm import MemoryJudge, MemoryNotice
-from kvstore.gateway.alarms.space_alarm import SpaceAlarm, SpaceNotice
+from kvstore.gateway.alarms.space_alarm import CrowdedNotice, SpaceAlarm, SpaceNotice
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.gateway.overview import Overview
 from kvstore.protocol.remedies import AlarmCause
@@ -50,7 +50,7 @@ class Monitor:
         self._judge_memory(repeats=True)
 
     def on_space_changed(self, message: SpaceChanged) -> None:
-        notice = SpaceNotice(message.is_low, message.free_bytes)
+        notice = (CrowdedNotice if message.is_crowded else SpaceNotice)(message.is_low, message.free_bytes)
         self._space_alarm.note(self._host.node, notice, self._host.now())
         self._tell(self._space_alarm.take_notice())
 

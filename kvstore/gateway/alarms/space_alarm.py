@@ -1,10 +1,9 @@
 """Refuses writes that grow the store while a disk or a memory is nearly full, or the quota is exceeded.
 
 Knows operations, and takes the time as an argument; knows no files, connections or Raft. The alarm is on:
-- while one member is short of disk space, since its log must take what every other log takes. A fenced member
-  does not count.
-- while the store fills the memory of one member, or no majority of the voters has memory left. What other
-  programs take from a minority stops nothing: the cluster would outlive even the death of those nodes.
+- while the store fills the disk or the memory of one member, or no majority of the voters has room left. What
+  other programs take from a minority stops nothing: the cluster would outlive even the death of those nodes.
+  A fenced member does not count.
 - while this node's store exceeds this node's quota.
 
 Locks and the workers of queues go on within an allowance: see `claims.py`.
@@ -16,8 +15,8 @@ gateway decodes bodies only here, and only while the alarm is on.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Container, Iterator
+from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
 
@@ -52,6 +51,11 @@ class SpaceNotice:
     free_bytes: int
 
 
+@dataclass(slots=True)
+class CrowdedNotice(SpaceNotice):
+    """Takes the place of a SpaceNotice if other programs take more of the low disk than the node."""
+
+
 class SpaceAlarm:
     """Owned by the gateway."""
 
@@ -65,6 +69,8 @@ class SpaceAlarm:
         self._notice: SpaceNotice | None = None  # for the other nodes
         self._is_silent = False  # the other nodes get no more news of this node's disk
         self._exhausted: set[str] = set()  # those of `_low` that have room only for deletes
+        self._crowded: set[str] = set()  # those of `_low` whose disks other programs have filled
+        self._absent: Collection[str] = ()  # silent members, whose room helps nobody
         self._allowance = Allowance()
         self.is_on = False
 
@@ -73,8 +79,11 @@ class SpaceAlarm:
         if node == self._own_name and not self._is_silent:
             self._notice = notice
         self._exhausted.discard(node)
+        self._crowded.discard(node)
         if notice.is_low:
             self._low[node] = now
+            if type(notice) is CrowdedNotice:
+                self._crowded.add(node)
             if notice.free_bytes < LAST_ROOM_BYTES:
                 self._exhausted.add(node)
         else:
@@ -91,6 +100,10 @@ class SpaceAlarm:
 
     def follow(self, configuration: Configuration) -> None:
         self._configuration = configuration
+        self._update()
+
+    def note_silent(self, members: Collection[str]) -> None:
+        self._absent = members
         self._update()
 
     def _out_of_memory(self) -> list[str]:
@@ -117,7 +130,7 @@ class SpaceAlarm:
         disk may fill up, and must not stop them."""
         self._is_silent = True
         if self._notice is not None:
-            self._notice = replace(self._notice, is_low=False)
+            self._notice = SpaceNotice(False, self._notice.free_bytes)
 
     def sweep(self, members: Container[str], now: float) -> None:
         """Forgets the reports that expired, and those of nodes that are no members."""
@@ -128,6 +141,7 @@ class SpaceAlarm:
         self._low = {node: at for node, at in self._low.items() if holds(node, at)}
         self._memory = {node: report for node, report in self._memory.items() if holds(node, report[1])}
         self._exhausted.intersection_update(self._low)
+        self._crowded.intersection_update(self._low)
         self._allowance.sweep()
         self._update()
 
@@ -139,12 +153,19 @@ class SpaceAlarm:
         return notice
 
     def low_nodes(self) -> list[str]:
-        """The nodes that are short of disk space."""
-        return sorted(self._low)
+        """The nodes for whose disks puts are refused."""
+        if not self._crowded:
+            return sorted(self._low)
+        voters = self._configuration.electorate
+        is_needed = not self._configuration.has_quorum(voters.difference(self._low, self._absent))
+        return sorted(
+            node for node in self._low if node not in self._crowded or (is_needed and node in voters)
+        )
 
     def causes(self) -> Iterator[AlarmCause]:
-        for node in self.low_nodes():
-            yield AlarmCause("space_low", node, f"the disk of {node} is nearly full")
+        for node in sorted(self._low):
+            why = ", mostly of other programs' files" if node in self._crowded else ""
+            yield AlarmCause("space_low", node, f"the disk of {node} is nearly full{why}")
         for node in self._memory:
             how = "full, so puts are refused" if node in self._out_of_memory() else "nearly full"
             yield AlarmCause("memory_low", node, f"the memory of {node} is {how}")
@@ -161,7 +182,8 @@ class SpaceAlarm:
         }
 
     def _update(self) -> None:
-        was_on, self.is_on = self.is_on, bool(self._low or self._is_quota_exceeded or self._out_of_memory())
+        was_on = self.is_on
+        self.is_on = bool(self.low_nodes() or self._is_quota_exceeded or self._out_of_memory())
         if self.is_on is not was_on:
             self._allowance.reset()
             growth = "refused" if self.is_on else "allowed"
@@ -172,7 +194,7 @@ class SpaceAlarm:
     @property
     def allowance(self) -> Allowance | None:
         """What claims may take. None while a disk has room only for deletes."""
-        return None if self._exhausted else self._allowance
+        return self._allowance if self._exhausted.isdisjoint(self.low_nodes()) else None
 
     def refusal(self) -> bytes:
         """The result of a write that would grow the store."""

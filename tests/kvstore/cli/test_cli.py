@@ -210,7 +210,10 @@ def test_status_has_a_line_for_each_alarm_whoever_reports_it(cluster: FakeCluste
     cluster.statuses = {
         ENDPOINTS[0]: status_of(1, "leader")._replace(alarms=(silent, full)),
         ENDPOINTS[1]: status_of(2, "follower")._replace(
-            alarms=(silent._replace(since=now - 500), full), space="low", space_wanted_bytes=96 << 20
+            alarms=(silent._replace(since=now - 500), full),
+            space="low",
+            space_low=("n2",),
+            space_wanted_bytes=96 << 20,
         ),
     }
     assert run(cluster, "status").stderr.splitlines() == [

@@ -268,6 +268,9 @@ class SimulatedDisk:
     def free_bytes(self, path: Path) -> int:
         return max(0, self.capacity_bytes - sum(len(inode.cached) for inode in self.names.values()))
 
+    def is_crowded(self, directory: Path) -> bool:
+        return False
+
     def _step(self, name: str) -> int | None:
         self.calls.append(name)
         outcome = self.fault(name) if self.fault is not None else None

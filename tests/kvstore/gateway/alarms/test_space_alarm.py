@@ -5,9 +5,16 @@ from __future__ import annotations
 from kvstore import protocol
 from kvstore.base.codes import REMOVE_KEY
 from kvstore.errors import OutcomeUnknown, SpaceExceeded, error_of_result
-from kvstore.gateway.alarms.space_alarm import REPORT_EXPIRY_SECONDS, SpaceAlarm, SpaceNotice, runs
+from kvstore.gateway.alarms.space_alarm import (
+    REPORT_EXPIRY_SECONDS,
+    CrowdedNotice,
+    SpaceAlarm,
+    SpaceNotice,
+    runs,
+)
 from kvstore.protocol import close_session_body, delete_body, open_session_body, put_body
 from kvstore.protocol.users import user_body
+from raft import Configuration
 from raft.replication.disk_space_check import CHECKS_AFTER_FAILURE, CHECKS_UNTIL_ENOUGH, SpaceThreshold
 from raft.storage import Space
 
@@ -39,6 +46,22 @@ def test_one_member_is_enough_and_is_believed_for_a_while() -> None:
     assert alarm.low_nodes() == ["n1"]  # of itself a node knows
     alarm.note("n1", ENOUGH, 100.0)
     assert not alarm.is_on
+
+
+def test_disks_that_other_programs_filled_stop_puts_only_without_a_majority_that_has_room() -> None:
+    alarm, crowded = SpaceAlarm("n1"), CrowdedNotice(True, 5)
+    alarm.follow(Configuration(voters=frozenset({"n1", "n2", "n3"}), learners=frozenset({"n4"})))
+    alarm.note("n4", crowded, 1.0)
+    alarm.note("n2", crowded, 1.0)
+    assert not alarm.is_on and [cause.subject for cause in alarm.causes()] == ["n2", "n4"]
+    alarm.note_silent({"n3"})
+    assert alarm.is_on and alarm.low_nodes() == ["n2"]
+    alarm.note_silent(())
+    alarm.note("n3", crowded, 1.0)
+    assert alarm.is_on and alarm.low_nodes() == ["n2", "n3"]
+    alarm.note("n3", ENOUGH, 1.0)
+    alarm.note("n4", SpaceNotice(True, 1 << 30), 1.0)  # the store fills it
+    assert alarm.low_nodes() == ["n4"] and alarm.allowance is not None
 
 
 def test_the_others_are_told_again_and_again_and_once_that_it_is_over() -> None:
