@@ -14,7 +14,7 @@ NEWER_LIBRARY = """mkdir json5-999.dist-info && cd json5-999.dist-info
     printf 'Metadata-Version: 2.1\\nName: json5\\nVersion: 999\\n' > METADATA
     printf 'Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n' > WHEEL
     touch RECORD && cd ..
-    python3 -m zipfile --create wheels/json5-999-py3-none-any.whl json5-999.dist-info"""
+    python3.15 -m zipfile --create wheels/json5-999-py3-none-any.whl json5-999.dist-info"""
 
 
 def reader(lab: Lab) -> Shell:
