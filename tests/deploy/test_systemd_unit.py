@@ -98,6 +98,9 @@ def test_the_settings_for_a_restore_allow_it_and_never_an_empty_cluster(tmp_path
     write_cluster_keys(tmp_path / "cluster.key", ClusterKeys(new_pair()))
     node = load_settings({"data_dir": str(tmp_path / "data"), "keys": str(tmp_path / "cluster.key")}, written)
     assert node.restore_from and not node.no_founding and not node.allow_empty_source
+    del written["ASSENT_RESTORE_FROM"]
+    flags = {"data_dir": str(tmp_path / "data"), "keys": str(tmp_path / "cluster.key")}
+    assert load_settings(flags, written).awaits_init, "without the source, the rest founds an empty cluster"
 
 
 def test_the_node_waits_for_the_real_place_of_its_data() -> None:
