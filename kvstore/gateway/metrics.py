@@ -17,6 +17,7 @@ from kvstore.protocol.archives import ExpectedArchive
 
 # The series that are a field of the status.
 _FIELDS: Final = {
+    "cluster_version": "cluster_version",
     "raft_term": "term",
     "raft_commit_index": "commit_index",
     "raft_applied_index": "applied_index",

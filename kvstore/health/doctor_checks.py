@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvstore.health import doctor_time
+from kvstore.health import doctor_setup, doctor_time
 from kvstore.health.alarms import ToldAlarm, merged
-from kvstore.health.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster
+from kvstore.health.doctor_results import ERROR, FULL_SHARE, OK, WARNING, CheckResult, SeenCluster, listed
 from kvstore.health.findings import Finding, findings, stranger_remedy
 from kvstore.health.repairs import remarks
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
@@ -56,7 +56,9 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _endpoints(cluster)
     if not cluster.statuses:
         return
-    yield from _ignored_users(cluster)
+    yield from doctor_setup.ignored_users(cluster)
+    yield from doctor_setup.rotation(cluster)
+    yield from doctor_setup.founding(cluster)
     yield from _leaders(cluster)
     yield from _versions(cluster)
     absent = _absent_members(cluster)
@@ -84,12 +86,8 @@ def check(cluster: SeenCluster) -> Iterator[CheckResult]:
     yield from _alarms(cluster, absent)
 
 
-def _listed(names: Iterable[str]) -> str:
-    return ", ".join(sorted(names))
-
-
 def _mounted(names: Iterable[str]) -> str:
-    return f"First check that the right disk is mounted at the data directory of {_listed(names)}."
+    return f"First check that the right disk is mounted at the data directory of {listed(names)}."
 
 
 # ---------------------------------------------------------------- who answers
@@ -101,7 +99,7 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
     answering = [status.node for status in cluster.statuses]
     members = {name for status in cluster.statuses for name in status.members}
     if answering:
-        yield CheckResult(OK, "endpoints", f"{_listed(answering)} answer{'s' * (len(answering) == 1)}")
+        yield CheckResult(OK, "endpoints", f"{listed(answering)} answer{'s' * (len(answering) == 1)}")
     for node in cluster.nodes:
         who = f"{node.name} at {node.endpoint}" if node.name else node.endpoint
         if isinstance(node.error, KeyRefused):
@@ -112,6 +110,8 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
         elif node.error is not None:
             why = f": {node.why_silent}" if node.why_silent else ""
             remedy = "Start it. If it runs, look at its log, its machine and the network."
+            if cluster.has_keys:
+                remedy += " After a rotation, check that it has the newest cluster.key."
             if not answering:
                 remedy = "Start the nodes, or name others with --endpoints."
             elif node.name in answering:
@@ -132,16 +132,6 @@ def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
         yield CheckResult(OK, "keys", found)
 
 
-def _ignored_users(cluster: SeenCluster) -> Iterator[CheckResult]:
-    if names := _listed(status.node for status in cluster.statuses if status.ignores_users):
-        found = (
-            f"the cluster has users, but each etcd client of {names} may read and write all data: there are "
-            "no keys, and logins are off"
-        )
-        remedy = f"Restart {names} with --keys, or add the user root and run `etcdctl auth enable`."
-        yield CheckResult(WARNING, "keys", found, remedy)
-
-
 def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
     """Reports a split brain: several leaders under one cluster id.
 
@@ -153,7 +143,7 @@ def _leaders(cluster: SeenCluster) -> Iterator[CheckResult]:
         one.founding != other.founding or (one.term == other.term and one.node != other.node)
         for one, other in combinations(leaders, 2)
     ):
-        names = _listed(each.node for each in leaders)
+        names = listed(each.node for each in leaders)
         found = f"several nodes lead under the cluster id {leaders[0].cluster_id}, and take writes: {names}"
         yield CheckResult(ERROR, "leaders", found, _advice("other_cluster", ""))
 
@@ -162,7 +152,7 @@ def _versions(cluster: SeenCluster) -> Iterator[CheckResult]:
     nodes: dict[str, list[str]] = {}
     for status in cluster.statuses:
         nodes.setdefault(status.version, []).append(status.node)
-    found = "; ".join(f"{_listed(names)}: {version}" for version, names in sorted(nodes.items()))
+    found = "; ".join(f"{listed(names)}: {version}" for version, names in sorted(nodes.items()))
     known = {status.newest_cluster_version for status in cluster.statuses}
     in_force = max(status.cluster_version for status in cluster.statuses)
     if len(nodes) > 1 or len(known) > 1:
@@ -228,7 +218,7 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
         case "fenced":
             return Absence(f"it is fenced: {finding.cause}", _advice("fenced", node))
         case "refused":
-            why = f"it is refused by {_listed(finding.by)}"
+            why = f"it is refused by {listed(finding.by)}"
             return Absence(why, f"If it was replaced just now, wait. {_advice('refused', node)}")
         case "waiting":
             remedy = (
@@ -252,7 +242,7 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
     voters = {name for name, role in newest.members.items() if role == "voter"}
     heard = voters & {status.node for status in cluster.statuses}
     if cluster.read_error is not None:
-        missing = _listed(voters - heard)
+        missing = listed(voters - heard)
         remedy = (
             f"Start {missing}." if missing else "Look whether the nodes reach each other: `assent status`."
         )
@@ -260,7 +250,7 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
             remedy = f"{_mounted(empty)} A node without its data has no vote."
             remedy += f" Start {missing}." if missing else ""
             if newest.founding is None and newest.snapshot_index:
-                remedy += f" If a restore by hand is under way, stop {_listed(empty)} and restore there, too."
+                remedy += f" If a restore by hand is under way, stop {listed(empty)} and restore there, too."
         if any(isinstance(node.error, ClusterMismatch) for node in cluster.nodes):
             remedy = f"First find out which of the clusters is the right one. If it is this one: {remedy}"
         elif len(heard - empty) <= len(voters) // 2:
@@ -286,7 +276,7 @@ def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[Che
     active = heard - absent.keys()
     found = f"{newest.leader} leads, and {len(active)} of {len(voters)} voters take part"
     if len(active) <= len(voters) // 2 + 1 and active != voters:
-        remedy = f"Bring back {_listed(voters - active)} before you restart another node."
+        remedy = f"Bring back {listed(voters - active)} before you restart another node."
         if heard != voters:
             remedy += " If a node is lost, replace it: `assent member replace`."
         yield CheckResult(WARNING, "quorum", f"{found}: if one more fails, the cluster stops", remedy)
@@ -303,7 +293,7 @@ def _only_voter(cluster: SeenCluster) -> Iterator[CheckResult]:
     newest = cluster.newest
     voters = [name for name, role in newest.members.items() if role == "voter"]
     seeds = {name for status in cluster.statuses for name in status.seed_learners}
-    names = _listed(name for name in seeds if newest.members.get(name) == "learner")
+    names = listed(name for name in seeds if newest.members.get(name) == "learner")
     if names and len(voters) == newest.voters_wanted == 1 and not newest.incoming:
         found = f"the cluster stops if its only voter, {voters[0]}, fails. These seeds have no vote: {names}"
         remedy = (
@@ -319,7 +309,7 @@ def _priorities(cluster: SeenCluster) -> Iterator[CheckResult]:
     Such a voter never leads, but still refuses its vote to a candidate with a shorter log (Raft §5.4.1).
     """
     voters = {name for name, role in cluster.newest.members.items() if role == "voter"}
-    names = _listed(voters & {each.node for each in cluster.statuses if not (each.priority or each.fenced)})
+    names = listed(voters & {each.node for each in cluster.statuses if not (each.priority or each.fenced)})
     if names and len(voters) > 2:  # two voters tolerate no failure anyway
         found = (
             f"priority 0 on {names}: if the leader fails and only such a voter has the last entries, "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.health.findings import newest_of
@@ -60,3 +60,7 @@ class SeenCluster(NamedTuple):
     @property
     def newest(self) -> NodeStatus:
         return newest_of(self.statuses)
+
+
+def listed(names: Iterable[str]) -> str:
+    return ", ".join(sorted(names))

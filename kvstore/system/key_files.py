@@ -104,6 +104,11 @@ class ClusterKeys:
         """The public keys that the observer may have: one for each known key of the cluster."""
         return tuple(_derived(pair, OBSERVER_PERSON).public for pair in self._pairs())
 
+    @property
+    def step(self) -> int:
+        """The last step that an unfinished rotation has taken, or 0."""
+        return 1 if self.next_pair else 2 if self.former_pair else 0
+
     def root(self) -> KeyPair:
         """Derives root's pair from the key with which nodes listen."""
         return _derived(self.pair, ROOT_PERSON)

@@ -53,10 +53,12 @@ def test_no_request_fails_while_the_key_of_a_cluster_is_replaced(tmp_path):
         former, root = cluster.keys.root_client(), tmp_path / "root.key"
         write_client_keys(root, former)
         with Load(cluster.endpoints, root) as load:
-            for _ in range(3):
+            for step in (1, 2, 0):
                 load.wait_for_more()
                 cluster.rotate()
                 write_client_keys(root, cluster.keys.root_client(), overwrite=True)
+                with Client(cluster.endpoints, keys=root, timeout_seconds=WAIT_SECONDS) as client:
+                    assert client.status().key_step == step
             load.wait_for_more()
         assert load.failures == []
         with Client(cluster.endpoints, keys=root) as client:

@@ -206,7 +206,7 @@ def _why_silent(endpoint: str, seconds: float) -> str:
         return "the machine does not answer, or a firewall is in the way"
     except OSError as error:
         return error.strerror or str(error)
-    return "a program listens there, but it hangs or is no node"
+    return "a program listens there, but it hangs, has another key, or is no node"
 
 
 def _connect(address: str | tuple[str, int], seconds: float) -> None:

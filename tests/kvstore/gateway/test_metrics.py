@@ -241,7 +241,11 @@ CAUSES: dict[Callable[[MemoryCluster, str], None], dict[str, float]] = {
     ask_without_a_key: {"auth_refused_total": 1},
 }
 # These are there from the start, whatever happens.
-OF_PROCESS = {"build_info", *(series.name for series in SERIES if series.name.startswith("process_"))}
+OF_PROCESS = {
+    "build_info",
+    "cluster_version",
+    *(series.name for series in SERIES if series.name.startswith("process_")),
+}
 RECENT = {"wal_sync_recent_milliseconds", "peer_round_trip_recent_milliseconds"}
 OF_MACHINE = {"tcp_sent_segments_total", "tcp_resent_segments_total"}
 
@@ -300,6 +304,7 @@ def test_every_node_has_every_series_in_its_form() -> None:
                 assert isinstance(value, list) is (series.kind == "histogram"), series.name
                 assert not isinstance(value, list) or len(value) == len(BOUNDS_SECONDS) + 2
         assert found["build_info"] == {status["version"]: {name: {status["cluster_id"]: 1}}}
+        assert found["cluster_version"] == status["cluster_version"]
         assert all(amount(found[each]) > 0 for each in OF_PROCESS)
 
 

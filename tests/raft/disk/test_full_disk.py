@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -422,3 +423,10 @@ def test_drafts_of_a_reserve_are_thrown_away() -> None:
 def test_free_bytes_is_what_this_process_may_write(tmp_path: Path) -> None:
     found = os.statvfs(tmp_path)
     assert abs(OsFiles().free_bytes(tmp_path) - found.f_bavail * found.f_frsize) < 1 << 30
+
+
+def test_a_disk_is_crowded_if_other_files_take_more_than_the_directory(tmp_path: Path) -> None:
+    assert OsFiles().is_crowded(tmp_path)
+    with (tmp_path / "log").open("wb") as file:
+        file.truncate(shutil.disk_usage(tmp_path).used)  # sparse, so it needs no room
+    assert not OsFiles().is_crowded(tmp_path)

@@ -447,7 +447,7 @@ def test_without_a_cluster_it_says_why_nobody_answers(listener: str, tmp_path: P
     found = [line for line in shown.splitlines() if line.startswith("error")]
     assert [line.partition(" does not answer: ")[2] for line in found] == [
         "nothing listens there",
-        "a program listens there, but it hangs or is no node",
+        "a program listens there, but it hangs, has another key, or is no node",
         "nothing listens there",
     ]
 
@@ -546,6 +546,16 @@ def test_a_contradicted_node_is_an_error_and_no_rebuild_is_promised() -> None:
     found = findings(seen(1), seen(2), seen(3, has_seeds=True, fenced={"reason": "why"}, alarms=alarms))
     assert ["salvage" in each.remedy for each in found if each.result == ERROR] == [True]
     assert not any("rebuilds" in each.remedy for each in found)
+
+
+def test_each_node_with_an_unfinished_rotation_is_named() -> None:
+    [found] = [each for each in findings(seen(1), seen(2), seen(3, key_step=2)) if each.result != OK]
+    assert (found.result, found.check) == (WARNING, "keys") and "step 2 of 3 on n3," in found.found
+    assert troubles(seen(1, key_step=2), seen(2, key_step=1), seen(3)) == [(WARNING, "keys")] * 2
+
+
+def test_a_node_that_would_found_a_cluster_unasked_is_a_warning() -> None:
+    assert troubles(seen(1), seen(2, founds_unasked=True), seen(3)) == [(WARNING, "founding")]
 
 
 def test_a_node_that_ignores_its_users_is_a_warning() -> None:

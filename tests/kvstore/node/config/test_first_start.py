@@ -37,6 +37,18 @@ def test_a_false_that_somebody_has_written_needs_no_command(tmp_path):
     assert not load_settings(OPEN | NETWORK, {}, tmp_path / "node.toml").awaits_init
 
 
+def test_a_false_is_left_over_if_the_node_has_data_and_no_source(tmp_path):
+    def founds_unasked(flags, **variables):
+        return load_settings(OPEN | {"data_dir": str(tmp_path)} | flags, variables).founds_unasked
+
+    assert not founds_unasked(NETWORK, ASSENT_NO_FOUNDING="false")  # as the chart gives it for one start
+    (tmp_path / IDENTITY_NAME).touch()
+    assert founds_unasked(NETWORK, ASSENT_NO_FOUNDING="false")
+    assert not founds_unasked(NETWORK) and not founds_unasked(NETWORK, ASSENT_NO_FOUNDING="true")
+    assert not founds_unasked(NETWORK | {"restore_from": "/archive"}, ASSENT_NO_FOUNDING="false")
+    assert not founds_unasked({"cluster": CLUSTER}, ASSENT_NO_FOUNDING="false")
+
+
 def in_the_image(tmp_path, line, **variables):
     """The image's /data is a folder of the test."""
     image = {
