@@ -27,6 +27,8 @@ PURGED_VALUE: Final = b"(purged)"
 BY_WRITE: Final = 0
 BY_EXPIRY: Final = 1  # a lease ran out, or a leader before release 0.7 ended a removed user's lease
 BY_REVOKE: Final = 2  # a client revoked a lease
+BY_ADDITION: Final = 3  # a client added to a counter
+ADDITIONS_VERSION: Final = 7  # in earlier cluster versions, an addition is BY_WRITE
 
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 _STEP: Final = INTERNAL_BYTE + _pack((codes.CLOCK_STEPPED, 0, 0, 0))[:2]

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgpack
 
 from kvstore.base import codes
-from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, BY_WRITE, log_body
+from kvstore.protocol.history import BY_ADDITION, BY_EXPIRY, BY_REVOKE, BY_WRITE, log_body
 from tests.simulator.model import StoreModel, is_internal, untagged
 from tests.simulator.tracing import Trace, Violation
 
@@ -55,6 +55,8 @@ class Stamping:
             first = min(command[1], latest)
         for revision in [each for each in range(first, latest + 1) if each not in self._stamps]:
             cause = CAUSES.get(operation, BY_WRITE)
+            if operation == codes.ADD and self._model.version >= 7:
+                cause = BY_ADDITION
             self._stamps[revision] = None if self._time_ms is None else (self._time_ms, cause, message)
             self._made_at[revision] = cluster.schedule.now
             self._trace.counts["stamps with a message"] += bool(message)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 _HINTS: Final = {
     "changed_since": "--force takes changed keys, too",
-    "job": "--jobs takes the state of jobs, too, which can repeat or lose their work",
+    "job": "--jobs takes counters and the state of jobs, too, which can repeat or lose numbers and work",
 }
 
 

@@ -177,8 +177,9 @@ class History(Commands[AnyClient]):
         If the revision is a piece of a larger command, the plan covers all pieces, or Compacted is raised.
         It skips a list whose items would mix. With `per_key` it skips none, and still keeps newer values.
 
-        Every plan leaves the state of schedules and queues alone, unless `jobs` is true: workers would do
-        jobs again, or lose them. Only queued jobs that were put, or deleted by hand, are undone without it.
+        Every plan leaves counters and the state of schedules and queues alone, unless `jobs` is true: numbers
+        and jobs would be repeated or lost. Without it, an undo still takes back the last addition, and queued
+        jobs that were put, or deleted by hand.
         The round of a double barrier counts as such a state.
         """
         return _undo_plan(revision, force, jobs, per_key)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from kvstore.base.codes import (
+    ADD,
     LEASE_EXPIRE,
     LEASE_REVOKE,
     MAX_KEPT_PATHS,
@@ -28,7 +29,14 @@ from kvstore.base.codes import (
     TOO_LARGE,
 )
 from kvstore.protocol.fields import MOD_REVISION, VERSION
-from kvstore.protocol.history import BY_EXPIRY, BY_REVOKE, DEFAULT_KEPT_BYTES, Author
+from kvstore.protocol.history import (
+    ADDITIONS_VERSION,
+    BY_ADDITION,
+    BY_EXPIRY,
+    BY_REVOKE,
+    DEFAULT_KEPT_BYTES,
+    Author,
+)
 from kvstore.protocol.limits import NO_USER
 from kvstore.protocol.unpacking import error_result
 from kvstore.protocol.users import split_user_tag
@@ -133,7 +141,15 @@ class History:
             author = self._by_tag[tag] = Author(user=user, key=key)
         return author
 
-    def sign(self, revision: int, tag: bytes, session_id: int, operation: int = 0, message: str = "") -> None:
+    def sign(
+        self,
+        revision: int,
+        tag: bytes,
+        session_id: int,
+        operation: int = 0,
+        message: str = "",
+        cluster_version: int = 0,
+    ) -> None:
         """Records the time and author of the new revisions, up to the store's `revision`.
 
         Called after each command that may make revisions.
@@ -142,6 +158,8 @@ class History:
             author = _EXPIRY if operation == LEASE_EXPIRE else self.author_of(tag, session_id)
             if operation == LEASE_REVOKE:
                 author = author._replace(cause=BY_REVOKE)
+            elif operation == ADD and cluster_version >= ADDITIONS_VERSION:
+                author = Author(BY_ADDITION, *author[1:])
             self.stamps.sign(revision, author._replace(message=message) if message else author)
 
     def sign_puts(self, tags: Iterable[bytes] | None, session_ids: Iterable[int]) -> None:

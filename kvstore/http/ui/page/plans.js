@@ -59,7 +59,7 @@ function propose(what, title, verb, done) {
             : "Nothing was written: keys have changed meanwhile. This is the new plan."),
         readOnlyView(readOnly),
         plan.refusal && refusal({ message: `this plan cannot be carried out: ${plan.refusal}` }),
-        asked.jobs && refusal({ message: "this plan includes the state of jobs, so workers may repeat or lose work" }),
+        asked.jobs && refusal({ message: "this plan includes counters and the state of jobs, so programs may repeat numbers, and repeat or lose work" }),
         plan.warning && refusal({ message: plan.warning }),
         plan.pieces > 0 && make("p", {}, `This change has ${count(plan.pieces)} pieces. The plan takes all of them back.`),
         planView(plan),
@@ -70,7 +70,7 @@ function propose(what, title, verb, done) {
       run: () => apply(asked, plan),
       others: [
         canForce && ["Include keys changed since", () => read({ ...asked, force: true })],
-        leaves("job") && ["Include the state of jobs", () => read({ ...asked, jobs: true })],
+        leaves("job") && ["Include jobs and counters", () => read({ ...asked, jobs: true })],
       ],
     });
   }
