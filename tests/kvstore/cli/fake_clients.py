@@ -230,10 +230,10 @@ class FakeClient:
         return FakeTransaction(self)
 
     def _run(self, steps: Any, timeout_seconds: float = 0) -> Any:
-        """Runs steps that make one transaction."""
-        [tree] = next(steps).decode.args
+        """Runs steps that make at most one call: a transaction, or a read of stamps, which are unknown."""
         try:
-            steps.send(self.txn().then(*tree.operations).commit())
+            [asked] = next(steps).decode.args
+            steps.send([None] * asked if type(asked) is int else self.txn().then(*asked.operations).commit())
         except StopIteration as end:
             return end.value
         raise AssertionError("the steps go on")
