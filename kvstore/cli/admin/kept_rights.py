@@ -47,6 +47,15 @@ def sources_of(right: Right, users: Sequence[User]) -> str:
     )
 
 
+def keeps_all(right: Right, users: Sequence[User]) -> bool:
+    """Tells whether the first of these users may do all that `right` allows."""
+    rights = [each for user in users for each in user.rights]
+    alike = [each for each in rights if each.allows & _meant(right)]
+    keys = KeySet(span for each in alike for span in spans_of(each))
+    is_covered = bool(alike) and all(keys.covers(*span) for span in spans_of(right))
+    return is_covered or any(each.allows & ADMINISTERS for each in rights)
+
+
 def _meant(right: Right) -> int:
     """Who takes away `write` means the writing."""
     return WRITES if right.allows & WRITES else right.allows

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from kvstore.base.codes import MAX_BODY_BYTES
-from kvstore.cli import output
+from kvstore.cli import exit_codes, output
 from kvstore.cli.data.kv import item_json, key_bytes
 from kvstore.cli.exit_codes import BadKey
 from kvstore.cli.moments import MESSAGE
@@ -71,7 +71,8 @@ def txn(
     Quote each COMPARE and each OPERATION for the shell:
       assent txn --when 'absent /lock' --then 'put /lock me' --else 'get /lock'
 
-    The first line of the output says which operations were carried out, `then` or `else`.
+    The first line of the output says which operations were carried out, `then` or `else`. If --then is not
+    carried out and there is no --else, the command ends with 10.
     """
     invocation: Invocation = ctx.obj
     if ctx.args:
@@ -91,10 +92,14 @@ def txn(
         )
     if invocation.write_out == "json":
         output.write_json(_json(result))
-        return
-    output.write_line(b"then" if result.succeeded else b"else", b"revision %d" % result.revision)
-    for each in result.results:
-        _write(each)
+    else:
+        output.write_line(b"then" if result.succeeded else b"else", b"revision %d" % result.revision)
+        for each in result.results:
+            _write(each)
+    if operations and not (result.succeeded or alternatives):
+        output.flush()
+        output.say("assent: a condition does not hold, so nothing was done. With --else, that is no failure")
+        ctx.exit(exit_codes.REFUSED)
 
 
 def _sort_in(statements: dict[str, list[str]], line: str) -> None:

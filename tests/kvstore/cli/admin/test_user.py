@@ -258,22 +258,23 @@ def test_an_empty_path_or_a_mistyped_user_grants_nothing(cluster: Cluster) -> No
 
 
 @pytest.mark.parametrize(
-    ("given", "taken"),
+    ("given", "taken", "keeps_all"),
     [
-        ("--write /a", "--write /a/x"),
-        ("--write /a/x", "--read /a"),
-        ("--write-prefix /p/", "--write /p/"),
-        ("--admin", "--operate"),
-        ("--rights-of somebody", "--read /shared"),
+        ("--write /a", "--write /a/x", True),
+        ("--write /a/x", "--read /a", False),
+        ("--write-prefix /p/", "--write /p/", False),
+        ("--write-prefix /p", "--write /p", True),
+        ("--admin", "--operate", True),
+        ("--rights-of somebody", "--read /shared", True),
     ],
 )
-def test_a_revoke_that_leaves_access_warns_and_fails_only_if_strict(
-    cluster: Cluster, given: str, taken: str
+def test_a_revoke_that_leaves_access_warns_and_fails_if_it_leaves_all(
+    cluster: Cluster, given: str, taken: str, keeps_all: bool
 ) -> None:
     run(cluster, "grant", "somebody", "--read", "/shared")
     run(cluster, "add", "web", "--read", "/other", *given.split())
     left = [right for right in rights(cluster, "web") if right != "read /other"]
-    for more, code in (["--strict"], exit_codes.REFUSED), ([], 0):
+    for more, code in (["--strict"], exit_codes.REFUSED), ([], exit_codes.REFUSED if keeps_all else 0):
         told = run(cluster, "revoke", "web", "--read", "/other", *taken.split(), *more, expect=code)
         assert "and keeps that" in told.stderr and rights(cluster, "web") == left
     run(cluster, "revoke", "web", *given.split(), "--strict")
@@ -289,7 +290,8 @@ def test_the_key_file_proves_which_user_is_meant(cluster: Cluster) -> None:
 
 def test_a_right_that_another_one_covers_goes_with_a_warning(cluster: Cluster) -> None:
     run(cluster, "add", "web", "--write", "/a", "--write", "/a/x")
-    assert "has `write /a`, and keeps that" in run(cluster, "revoke", "web", "--write", "/a/x").stderr
+    told = run(cluster, "revoke", "web", "--write", "/a/x", expect=exit_codes.REFUSED)
+    assert "has `write /a`, and keeps that" in told.stderr
     assert rights(cluster, "web") == ["write /a"]
 
 

@@ -200,3 +200,10 @@ def test_a_log_shows_a_transaction_down_to_its_operations() -> None:
     assert json.loads(json.dumps(row)) == row
     assert '"key": "/a"' in _cells(row)[-1] and "\n" not in _cells(row)[-1]
     assert _command(grant_body(0, 0, 0, 60, 7), values=False)["operation"] == "lease_grant"
+
+
+def test_a_compare_that_fails_without_an_else_is_a_failure(cluster: MachineClient) -> None:
+    words = ("--when", "exists /lock", "--then", "put /report new")
+    for form in "simple", "json":
+        assert "1" in run(cluster, "-w", form, *words, expect=exit_codes.REFUSED).stdout
+    run(cluster, *words, "--else", "get /lock")

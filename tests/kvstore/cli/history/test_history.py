@@ -22,6 +22,7 @@ from kvstore.cli.transfer import writing
 from kvstore.client import Client, KeyValue
 from kvstore.client.history import undo as plans
 from kvstore.protocol import history
+from kvstore.recipes import Counter, Queue
 from tests.harness.bodies import keep_body
 from tests.harness.file_calls import FileCalls
 from tests.harness.process_cluster import ROOT, ProcessCluster
@@ -233,7 +234,7 @@ def test_an_undo_needs_consent_names_what_it_leaves_and_can_be_undone(desk):
     desk.put("b", "later")
     assert "    + secret" in desk.lines(f"undo {revision}", data="y\n", expect=exit_codes.USAGE)
     assert desk.json(f"undo {revision} --dry-run")["revisions"] == [] and desk.values == {"b": b"later"}
-    done = desk.json(f"undo {revision} --yes -m sorry")
+    done = desk.json(f"undo {revision} --yes -m sorry", expect=exit_codes.REFUSED)
     assert [each["key"].rpartition("/")[2] for each in done["skipped"]] == ["b", "lock"]
     assert "secret" not in str(done) and desk.values == {"a": b"secret", "b": b"later"}
     assert desk.json("log ~")["entries"][0]["stamp"]["message"] == "sorry"
@@ -377,18 +378,18 @@ def test_an_interrupted_repair_is_finished_from_its_file_when_its_history_is_gon
 def test_a_saved_plan_overwrites_no_later_change_and_stays_for_that_key(desk, monkeypatch):
     typed, wanted, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
     desk.put("f", "later")
-    assert str(file) in desk(typed).stderr
+    assert str(file) in desk(typed, expect=exit_codes.REFUSED).stderr
     assert desk.values == wanted | {"f": b"later"}
     desk(f"{typed} --force")
     assert desk.values == wanted and not file.exists()
 
 
-@pytest.mark.parametrize(("typed", "code"), [("undo {deleted} -y", 0), ("revert ~ --to {before} -y", 10)])
-def test_a_repeated_repair_writes_no_piece_again(desk, monkeypatch, typed, code):
+@pytest.mark.parametrize("typed", ["undo {deleted} -y", "revert ~ --to {before} -y"])
+def test_a_repeated_repair_writes_no_piece_again(desk, monkeypatch, typed):
     typed, wanted, _ = interrupted(desk, monkeypatch, typed)
     desk.client.delete(f"{desk.path}/a")
     desk.forget()
-    assert "left out  ~/a: changed since" in "".join(desk.lines(typed, expect=code))
+    assert "left out  ~/a: changed since" in "".join(desk.lines(typed, expect=exit_codes.REFUSED))
     assert desk.values.keys() == wanted.keys() - {"a"}
 
 
@@ -531,8 +532,7 @@ def test_a_purged_value_is_not_read_exported_or_brought_back(desk):
     for read in ("get --prefix ~/", "get --prefix ~/ -w json", "tree ~ --values", "tree ~ --values -w json"):
         shown = desk(f"{read} --rev {revision}")
         assert "(purged)" not in shown.stdout and "/oops: it was purged" in shown.stderr
-    desk(f"undo {revision + 1} --yes")
-    desk(f"undo {revision + 1} --yes --strict", expect=exit_codes.REFUSED)
+    desk(f"undo {revision + 1} --yes", expect=exit_codes.REFUSED)
     left = desk.json(f"revert ~ --to {revision} --yes", expect=exit_codes.REFUSED)["skipped"]
     assert [each["code"] for each in left] == ["purged"]
     assert desk.values == {"a": b"1"}
@@ -614,3 +614,54 @@ def test_a_saved_plan_survives_a_loss_of_power(desk, monkeypatch):
     file_calls = FileCalls(monkeypatch)
     _, _, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
     assert file_calls.survives(file)
+
+
+# ---- exit codes, and the state of jobs in an import
+
+
+def test_an_undo_fails_if_it_leaves_out_a_setting_but_not_for_a_lease(desk):
+    desk.put("a", "1")
+    desk.put("alive", "1", ttl_seconds=60)
+    mistake = desk.client.delete_tree(desk.path).revision
+    for _ in range(2):
+        desk(f"undo {mistake} -y")
+    desk.put("a", "2")
+    desk(f"undo {mistake} -y", expect=exit_codes.REFUSED)
+
+
+@pytest.mark.parametrize("option", ["", "--replace", "--if-absent"])
+def test_an_import_of_an_export_repeats_no_job_and_no_number(desk, option):
+    mails, numbers = Queue(desk.client, f"{desk.path}/mails"), Counter(desk.client, f"{desk.path}/numbers")
+    mails.put("pay Ann")
+    numbers.add()
+    desk.put("a", "old")
+    typed, edited = (
+        f"import - --format json --prefix ~ {option}",
+        desk("export ~").stdout.replace("old", "new"),
+    )
+    desk(typed, data=desk("export ~").stdout)  # nothing differs, and the counter stays known as one
+    assert desk.client.get(f"{desk.path}/numbers").version == 1
+    mails.take().done()
+    numbers.add()
+    said = desk(typed, data=edited, expect=exit_codes.BAD_TREE).stderr
+    assert "--keep-jobs" in said and desk.values["a"] == b"old"
+    desk(f"{typed} --keep-jobs", data=edited)
+    assert (mails.length(), numbers.value()) == (0, 2)
+    assert desk.values["a"] == (b"old" if option == "--if-absent" else b"new")
+    desk(f"{typed} --jobs", data=edited)
+    assert (mails.length(), numbers.value()) == (1, 2 if option == "--if-absent" else 1)
+
+
+def test_a_replacing_import_deletes_no_job_and_no_counter_unasked(desk):
+    Queue(desk.client, f"{desk.path}/mails").put("pay Ann")
+    Counter(desk.client, f"{desk.path}/numbers").add()
+    typed, before = "import - --format yaml --prefix ~ --replace", desk.values
+    assert "and 1 more" in desk(typed, data="a: 1", expect=exit_codes.BAD_TREE).stderr
+    desk(f"{typed} --keep-jobs", data="a: 1")
+    assert desk.values == before | {"a": b"1"}
+
+
+def test_jobs_move_to_an_empty_path_unasked(desk):
+    Queue(desk.client, f"{desk.path}/old/mails").put("pay Ann")
+    desk("import - --format json --prefix ~/new", data=desk("export ~/old").stdout)
+    assert Queue(desk.client, f"{desk.path}/new/mails").length() == 1
