@@ -16,7 +16,7 @@ FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
 TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text
 # The options of `import` that say how to read a file, and the formats that each is for.
 FORMATS_OF_OPTION = {
-    "document": ("yaml",),
+    "document": ("yaml", "properties"),
     "expand": ("env",),
     "multiline": ("ini",),
     "quotes": ("ini",),
@@ -31,9 +31,9 @@ def parse(text: str, format_name: str, **options: object) -> Tree:
     return tree
 
 
-def dump(tree: Tree, format_name: str) -> bytes:
-    """The tree as a file. Raises TreeError for what the format cannot express."""
-    data: bytes = _module_of(format_name).dump(tree, format_name)
+def dump(tree: Tree, format_name: str, **options: str) -> bytes:
+    """The tree as a file. INI takes `quotes`. Raises TreeError for what the format cannot express."""
+    data: bytes = _module_of(format_name).dump(tree, format_name, **options)
     if why_no_settings(data.decode()):
         return b"# settings\n" + data  # the first name looks like something else
     return data

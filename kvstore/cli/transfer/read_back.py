@@ -13,13 +13,17 @@ from kvstore.errors import TreeError
 from kvstore.system.this_system import text_of
 
 
-def notes_on_export(data: bytes, format_name: str, prefix: str, stored: list[Item]) -> Iterator[str]:
+def notes_on_export(
+    data: bytes, format_name: str, prefix: str, stored: list[Item], quotes: str
+) -> Iterator[str]:
     """Yields a line for each stored key that an import of `data` would not give back byte for byte.
 
     The lines show no values, which may be secrets.
     """
     try:
-        back, with_types = _read(data, "json" if format_name in DUMPS else format_name, prefix, stored)
+        back, with_types = _read(
+            data, "json" if format_name in DUMPS else format_name, prefix, stored, quotes
+        )
     except TreeError as error:
         yield f"`assent import` would refuse this file: {error}"
         return
@@ -32,10 +36,12 @@ def notes_on_export(data: bytes, format_name: str, prefix: str, stored: list[Ite
 
 
 def _read(
-    data: bytes, format_name: str, prefix: str, stored: list[Item]
+    data: bytes, format_name: str, prefix: str, stored: list[Item], quotes: str
 ) -> tuple[dict[bytes, bytes], dict[bytes, bytes]]:
     """Returns the keys of an import, and, where it matters, those of an import with --keep-types."""
-    options = {"multiline": True} if format_name == "ini" and has_several_lines(stored) else {}
+    from kvstore.cli.formats.flat import ini_options
+
+    options = ini_options(quotes) if format_name == "ini" else {}
     tree = registry.parse(decode(data, "the file"), format_name, **options)
     if tree == {} and format_name == "toml":
         return {}, {}
@@ -46,7 +52,3 @@ def _read(
             return dict(dump[1]), {}
     has_quotes = any(value.startswith(b'"') for _key, value in stored)
     return dict(flatten(tree, prefix)), dict(flatten(tree, prefix, keep_types=True) if has_quotes else ())
-
-
-def has_several_lines(stored: list[Item]) -> bool:
-    return any(b"\n" in value for _key, value in stored)
