@@ -665,3 +665,15 @@ def test_jobs_move_to_an_empty_path_unasked(desk):
     Queue(desk.client, f"{desk.path}/old/mails").put("pay Ann")
     desk("import - --format json --prefix ~/new", data=desk("export ~/old").stdout)
     assert Queue(desk.client, f"{desk.path}/new/mails").length() == 1
+
+
+def test_a_dump_brings_jobs_back_only_to_a_queue_without_keys(desk):
+    mails = Queue(desk.client, f"{desk.path}/mails")
+    mails.put("pay Ann")
+    dump = desk("get --prefix ~/ -w json").stdout
+    mails.take().done()
+    mails.put("pay Bob")
+    desk("import - --format json", data=dump, expect=exit_codes.BAD_TREE)
+    mails.take().done()
+    desk("import - --format json", data=dump)
+    assert mails.length() == 1
