@@ -63,7 +63,11 @@ class ChildCommand:
                 signal.signal(number, lambda number, frame: early.append(number))
         try:
             self.process = subprocess.Popen(
-                self._command, env=self._environment, process_group=0, preexec_fn=self._tie.take_own_group
+                self._command,
+                env=self._environment,
+                process_group=0,
+                preexec_fn=self._tie.take_own_group,
+                close_fds=False,  # passes on the inherited ones: this process's own are not inheritable
             )
             self._loan = TerminalLoan(self.process.pid, self._command[0], self._signal)
             pass_on = self.process.send_signal if self._is_command_only else self._signal

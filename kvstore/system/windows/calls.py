@@ -186,8 +186,11 @@ def suits_environment(value: bytes) -> bool:
 
 
 def environment_with(variables: Mapping[bytes, bytes]) -> dict[Any, Any]:
-    texts = {name.decode(): value.decode() for name, value in variables.items() if suits_environment(value)}
-    return os.environ | texts
+    """Names have no case here, so of two spellings the one in capitals holds."""
+    pairs = sorted(variables.items(), reverse=True)
+    return os.environ | {
+        name.decode().upper(): value.decode() for name, value in pairs if suits_environment(value)
+    }
 
 
 def startable(command: tuple[str, ...]) -> tuple[str, ...] | str:

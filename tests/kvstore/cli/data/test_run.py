@@ -61,7 +61,7 @@ def test_what_no_environment_can_have_is_refused(values: dict[bytes, bytes], sai
     "key", ["path", "ld/preload", "LD_LIBRARY_PATH", "dyld.insert-libraries", "pythonpath", "node/options"]
 )
 def test_a_key_chooses_no_code_and_is_named_once(key: str, capsys: pytest.CaptureFixture[str]) -> None:
-    harmless = {b"db/path": b"a", b"ldap/host": b"b", b"env": b"c", b"node/env": b"d"}
+    harmless = {b"db/path": b"a", b"ldap/host": b"b", b"ENV": b"c", b"node/env": b"d"}
     found = settings({key.encode(): b"/uploads", **harmless})
     for _ in range(2):
         assert found.read()[1] == {b"DB_PATH": b"a", b"LDAP_HOST": b"b", b"ENV": b"c", b"NODE_ENV": b"d"}
@@ -111,7 +111,7 @@ def test_the_variables_follow_through_an_outage_and_a_compaction(nodes, trouble,
             client.put(root + b"name", "new")
             wait_for(lambda: follower.look() or failing.called)
             patch.undo()
-            wait_for(lambda: follower.look() or follower.variables == {b"NAME": b"new"})
+            wait_for(lambda: follower.look() or follower.variables == {b"NAME": b"new", b"name": b"new"})
     assert ("serve goes on" in capsys.readouterr().err) == (trouble == "outage")
 
 
@@ -175,3 +175,33 @@ def test_a_command_ends_when_the_caller_is_killed(nodes: ProcessCluster) -> None
         command = int(line_of(process))
         process.kill()
         wait_for(lambda: not is_running(command))
+
+
+def test_a_key_at_the_top_also_keeps_its_own_spelling() -> None:
+    values = {
+        b"TF_VAR_region": b"a",
+        b"http_proxy": b"b",
+        b"HTTP_PROXY": b"c",
+        b"db/host": b"d",
+        b"path": b"e",
+    }
+    del (wanted := values | {b"TF_VAR_REGION": b"a", b"DB_HOST": b"d"})[b"db/host"], wanted[b"path"]
+    assert settings(values).read()[1] == wanted
+    with pytest.raises(BadKey, match="would both be DB_HOST"):
+        settings({b"db/host": b"", b"DB_HOST": b""}).read()
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("wrapper", ["run /fds", "watch /fds/a --rev 1 --count 1"])
+def test_a_command_gets_the_inherited_descriptors_and_no_others(nodes: ProcessCluster, wrapper: str) -> None:
+    with Client(nodes.endpoints, timeout_seconds=WAIT_SECONDS) as client, open(os.devnull) as file:
+        client.put("/fds/a", "")
+        done = subprocess.run(
+            [sys.executable, "-m", "kvstore.cli", *wrapper.split(), "--", "sh", "-c", "ls /proc/$$/fd; true"],
+            env={"PATH": os.environ["PATH"], "ASSENT_ENDPOINTS": nodes.endpoints[0]},
+            cwd=ROOT,
+            capture_output=True,
+            timeout=WAIT_SECONDS,
+            pass_fds=[file.fileno()],
+        )
+        assert {*map(int, done.stdout.split())} == {0, 1, 2, file.fileno()}, done.stderr

@@ -180,7 +180,7 @@ def test_a_reference_without_a_sure_value_is_refused(store: Store, text: str, sa
 def test_keys_of_several_levels_are_exported_with_the_names_of_run(store: Store) -> None:
     store.take('{"db": {"host": "h", "ports": [1]}, "path": "/x"}', "json")
     exported = run(store.cluster, "export", "/p", "--format", "env")
-    assert exported.stdout == "DB_HOST=h\nDB_PORTS_0=1\nPATH=/x\n" and "sets PATH" in exported.stderr
+    assert exported.stdout == "DB_HOST=h\nDB_PORTS_0=1\nPATH=/x\npath=/x\n" and "sets PATH" in exported.stderr
     store.take('{"db-host": "i"}', "json")
     refused = run(store.cluster, "export", "/p", "--format", "env", expect=exit_codes.BAD_TREE)
     assert "would both be DB_HOST" in refused.stderr
@@ -284,3 +284,8 @@ def test_a_path_needs_no_slash_if_its_user_may_not_read_the_other_spelling() -> 
     assert path_bytes(client, "app") == b"app"
     with pytest.raises(PermissionDenied, match="--recursive needs the right to read"):
         _look_below(client, b"/app", must=True)
+
+
+def test_a_file_of_variables_with_levels_keeps_the_spelling_of_its_top(store: Store) -> None:
+    store.take("{TF_VAR_region: a, db: {host: b}}", "yaml")
+    assert store.give("env").split() == ["TF_VAR_REGION=a", "TF_VAR_region=a", "DB_HOST=b"]
