@@ -83,11 +83,25 @@ class Period(Duration):
     _most_days = 36_500
 
 
-class Address(click.Path):
-    """A Path, or as a text an address in object storage."""
+class Place(click.Path):
+    """A Path that can be reached. click says of one below a forbidden directory that it does not exist."""
 
     def __init__(self, **path_options: Any) -> None:
         super().__init__(path_type=Path, **path_options)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from kvstore.system.durable_files import is_missing
+
+        try:
+            if (self.exists or self.writable) and value != "-":
+                is_missing(value)
+        except OSError as error:
+            self.fail(f"{click.format_filename(value)!r} cannot be reached: {error.strerror}.", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+class Address(Place):
+    """A Path, or as a text an address in object storage."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         scheme, separator, rest = value.partition("://") if isinstance(value, str) else ("", "", "")

@@ -31,6 +31,7 @@ from kvstore.backup.etcd_file import begins_as_etcd, last_revision
 from kvstore.base.codes import ETCD
 from kvstore.errors import AssentError
 from kvstore.node.source_watch import NO_BASE_YET, End, Point, Source
+from kvstore.system.durable_files import is_missing
 from kvstore.system.key_files import KeyFileUnusable, read_encryption_key
 from raft.disk.snapshot_files import header_in
 from raft.storage import StorageError
@@ -75,7 +76,7 @@ def located(address: str, key_file: Path | None) -> tuple[Path | str, Encryption
     """Returns the source as archive_at() takes it, and its key. Raises one of READ_ERRORS."""
     source = address if address.startswith(S3) else Path(address).absolute()
     key = EncryptionKey(read_encryption_key(str(key_file))) if key_file else None
-    if isinstance(source, Path) and not (source.is_dir() or source.is_file()):
+    if isinstance(source, Path) and (is_missing(source) or not (source.is_dir() or source.is_file())):
         raise AssentError("there is no such directory or file. Check its name, and that its disk is mounted")
     return source, key
 

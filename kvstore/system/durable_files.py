@@ -61,6 +61,15 @@ def rename_durably(source: Place, target: Place) -> None:
     sync_name(target)
 
 
+def is_missing(path: Place) -> bool:
+    """Raises OSError if that is unknown, as below a forbidden directory. Path.exists() hides such errors."""
+    try:
+        os.stat(path)
+    except FileNotFoundError, NotADirectoryError:
+        return True
+    return False
+
+
 def make_durable_directory(path: Place, mode: int = 0o777) -> None:
     """Also makes those above it, since a file is lost with any of them. `mode` is for the last one."""
     if path and not os.path.isdir(path):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvstore.cli import exit_codes, output
+from kvstore.cli.params import Place
 from kvstore.cli.progress import Progress
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ def _peer(ctx: click.Context, parameter: click.Parameter, value: str | None) -> 
 
 
 @click.command("recover")
-@click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.argument("directory", metavar="DIR", type=Place(exists=True, file_okay=False))
 @click.option(
     "--peer",
     metavar="ENDPOINT",

@@ -28,8 +28,8 @@ def check_order(tree: Tree) -> None:
             raise TreeError(
                 "/".join(path) or "the top table",
                 f"keys are sorted, so {pair[0]!r} would lose its order before {pair[1]!r}, and one covers "
-                "the other. If the order does not matter, use --any-order. If it does, make the rules a list, "
-                "or store the file whole with `assent put KEY - < FILE`",
+                "the other. If the order does not matter, use --any-order. If it does, make the rules a "
+                "list, or store the file whole with `assent put KEY - < FILE`",
             )
         children = node.items() if isinstance(node, dict) else enumerate(node)
         pending += (((*path, str(name)), each) for name, each in children if isinstance(each, (dict, list)))

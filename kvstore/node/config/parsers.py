@@ -10,6 +10,7 @@ from pathlib import Path
 from kvstore.base.durations import parse_duration
 from kvstore.process import proxies
 from kvstore.protocol import endpoints, node_names
+from kvstore.system.durable_files import is_missing
 from kvstore.system.key_files import NAME_NEEDED, KeyFileUnusable, may_be_key, read_cluster_keys
 
 MAX_CLUSTER_NODES = 9
@@ -28,9 +29,8 @@ def parse_directory(value: object) -> Path:
     if not text or "\0" in text:
         raise ValueError(f"{text!r} is not a path")
     path = Path(text).expanduser()
-    with suppress(PermissionError):  # the node reports this at its start, with a remedy
-        if path.exists() and not path.is_dir():
-            raise ValueError(f"{text!r} exists and is not a directory")
+    if path.exists() and not path.is_dir():  # the node reports a forbidden one at its start, with a remedy
+        raise ValueError(f"{text!r} exists and is not a directory")
     return path
 
 
@@ -62,8 +62,11 @@ def parse_file(value: object) -> Path:
     if may_be_key(parse_text(value)):
         raise ValueError(f"a file {NAME_NEEDED}")
     path = Path(parse_text(value)).expanduser()
-    if not path.is_file():
-        raise ValueError(f"there is no file {str(path)!r}")
+    try:
+        if is_missing(path) or not path.is_file():
+            raise ValueError(f"there is no file {str(path)!r}")
+    except OSError as error:
+        raise ValueError(f"{str(path)!r} cannot be reached: {error.strerror}") from None
     return path
 
 
