@@ -343,6 +343,7 @@ TABLE = {
             "kvstore.backup",
             "kvstore.client",
             "kvstore.http.optional_packages",
+            "kvstore.system.durable_files",
             "kvstore.system.key_files",
             "kvstore.node",
             "kvstore.base.lookalikes",
