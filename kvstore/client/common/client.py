@@ -22,9 +22,11 @@ from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
 from kvstore.client.engine.credentials import Keys, keys_of_copy, read_keys
 from kvstore.client.engine.engine import Engine
 from kvstore.client.engine.watch import TreeWatch, Watch
+from kvstore.client.engine.write_guard import WriteGuard, endpoints_of_test, guard_of_default
 from kvstore.client.fork import Resumers, register
 from kvstore.client.ops import kv
 from kvstore.client.ops.methods import Methods
+from kvstore.client.ops.tree import named_path
 from kvstore.client.results import State, WatchBatch
 from kvstore.errors import AssentError
 from kvstore.protocol.watch import ClusterEvent
@@ -61,8 +63,12 @@ class BaseClient(Methods[AnyClient]):
         self._is_closed = False
         self._is_inherited = False  # by a forked child, which has not used it yet
         self._set_up()
+        if endpoints is None and keys is None and (of_test := endpoints_of_test()):
+            endpoints, keys = of_test, ""
         self._keys = read_keys(keys)
-        self._begin_anew(kv.endpoint_list(endpoints, self._keys))
+        found = kv.endpoint_list(endpoints, self._keys)
+        self._guard = guard_of_default(found) if endpoints is None else None
+        self._begin_anew(found)
         self._resumers = Resumers()
         register(self)
 
@@ -121,7 +127,9 @@ class BaseClient(Methods[AnyClient]):
     def __reduce__(self) -> tuple[Callable[..., Self], tuple[Any, ...]]:
         """A copy, in this process or another, has its own connection and session."""
         make = partial(
+            _copy,
             type(self),
+            self._guard,
             timeout_seconds=self._timeout_seconds,
             max_outstanding=self._max_outstanding,
             reads=self._reads,
@@ -305,7 +313,10 @@ class BaseClient(Methods[AnyClient]):
 
         Keys must begin with a slash. Calls that affect the whole store, such as compact() or undo(), raise
         BadRequest. Leases are global: revoking one also deletes its keys outside the path.
+
+        Raises EmptyKey if the path is empty or ends with a slash.
         """
+        named_path(path)
         return self._under(path)
 
     # -- groups of commands ----------------------------------------------------------------------------
@@ -357,3 +368,11 @@ class BaseClient(Methods[AnyClient]):
         """Undoes add_listener()."""
         with self._alone():
             self._listeners.remove(listener)
+
+
+def _copy[Copy: BaseClient[Any]](
+    kind: type[Copy], guard: WriteGuard | None, endpoints: Sequence[str], **options: Any
+) -> Copy:
+    client = kind(endpoints, **options)
+    client._guard = guard
+    return client

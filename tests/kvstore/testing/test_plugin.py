@@ -184,9 +184,46 @@ def beside_a_usual_cluster(directory: Path, code: str, *options: str) -> str:
         return run.communicate(timeout=RUN_SECONDS)[0].replace(usual, "usual")
 
 
-def test_a_client_that_was_made_at_import_is_named_before_a_test_uses_it(tmp_path: Path) -> None:
-    output = beside_a_usual_cluster(tmp_path, AT_IMPORT)
-    assert "1 passed, 1 error" in output and "uses tcp://usual and not assent_cluster" in output
+GUARDED = """
+import assentd, asyncio, copy, os, pytest, subprocess, sys
+client, awaited = assentd.Client(timeout_seconds=0.1), assentd.AsyncClient()
+OLD = dict(os.environ)
+
+def is_tried(call, *arguments):
+    with pytest.raises(assentd.AssentError) as caught:
+        call(*arguments)
+    return "assent_set_endpoints" not in str(caught.value)
+
+def test_writes_are_refused_and_reads_are_not(assent_cluster):
+    async def put():
+        async with awaited:
+            await awaited.put("/a", "1")
+    with copy.copy(client) as another:
+        assert not any(is_tried(each.delete, "/a") for each in (client, client.under("/p"), another))
+    assert not is_tried(asyncio.run, put())
+    assert is_tried(client.get, "/a")
+    with assentd.Client(OLD["ASSENT_ENDPOINTS"], timeout_seconds=0.1) as given:
+        assert is_tried(given.delete, "/a")
+
+def test_another_test_is_untouched():
+    assert is_tried(client.delete, "/a")
+
+def test_a_child_with_an_old_environment_uses_the_cluster_of_the_test(assent_client):
+    put = "import assentd; assentd.Client(timeout_seconds=60).put('/a', '1')"
+    run = "from kvstore.cli import run; run('--timeout 60 put /b 1'.split())"
+    for code in put, run:
+        subprocess.run([sys.executable, "-c", code], env=OLD, check=True)
+    assert assent_client.prefix("/").count == 2
+
+def test_a_test_may_name_another_cluster(assent_cluster, monkeypatch):
+    monkeypatch.setenv("ASSENT_ENDPOINTS", "ipc://nobody")
+    with assentd.Client(timeout_seconds=0.1) as chosen:
+        assert is_tried(chosen.delete, "/a")
+"""
+
+
+def test_no_write_of_a_test_with_the_fixtures_reaches_the_usual_cluster_unasked(tmp_path: Path) -> None:
+    assert "4 passed" in (said := beside_a_usual_cluster(tmp_path, GUARDED)), said
 
 
 def test_a_client_that_a_test_makes_uses_the_cluster_of_the_tests_unless_it_names_another(tmp_path: Path):

@@ -1,6 +1,6 @@
 // Finds the endpoints and keys of a client, in the same order as the Python client.
 
-import { constants, readFileSync, statSync } from "node:fs";
+import { constants, existsSync, readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import { parse } from "smol-toml";
 import { demand } from "../checks.js";
@@ -43,7 +43,17 @@ export function readKeys(path: string): Keys {
   throw new AssentError("keys_unusable", `${path} ${problem}. Name root.key, or a file from \`assent user add\``);
 }
 
+/** The cluster of a running test of the pytest plugin, if this process would use the usual one. */
+function endpointsOfTest(): string | undefined {
+  const path = process.env.ASSENT_RUNNING_TEST;
+  if (!path || !existsSync(path)) return;
+  const [own, ...usual] = readFileSync(path, "utf8").split("\n");
+  return usual.includes(process.env.ASSENT_ENDPOINTS ?? "") ? own : undefined;
+}
+
 export function readSettings(options: ConnectOptions): { endpoints: string[]; keys: Keys | undefined } {
+  const ofTest = (options.endpoints ?? options.keys) === undefined && endpointsOfTest();
+  if (ofTest) return readSettings({ endpoints: ofTest, keys: "" });
   const path = options.keys ?? process.env.ASSENT_KEYS ?? "";
   demand(typeof path === "string" && !path.includes("\n"), "keys must be the path of a key file");
   const keys = path ? readKeys(resolve(path)) : undefined;
