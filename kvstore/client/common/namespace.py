@@ -38,3 +38,6 @@ class OfPart(BaseClient[AnyClient]):
 
     def _bare(self, path: str | bytes) -> bytes:
         return b""  # all keys of a part begin with a slash
+
+    def _deleted_tree(self, path: str | bytes) -> bytes:
+        return b"" if path in ("/", b"/") else super()._deleted_tree(path)  # the part's own path has a name

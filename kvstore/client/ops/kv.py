@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, Unpa
 
 from kvstore import protocol
 from kvstore.base.codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
-from kvstore.base.default_endpoints import VARIABLE, default_endpoints, note_client
+from kvstore.base.default_endpoints import VARIABLE, default_endpoints
 from kvstore.client import results
 from kvstore.client.arguments import wrong
 from kvstore.client.errors import KeyRefused
@@ -163,6 +163,12 @@ def key_prefix(prefix: str | bytes) -> tuple[bytes, bytes]:
     return protocol.prefix_range(encoded)
 
 
+def deleted_prefix(prefix: str | bytes) -> tuple[bytes, bytes]:
+    if not to_bytes(prefix, "prefix"):  # as from a variable that is not set
+        raise EmptyKey("an empty prefix would delete everything: give at least one character, such as '/'")
+    return key_prefix(prefix)
+
+
 class Selection(TypedDict, total=False):
     """Which keys of a range to return, and in which order. Equal ones are sorted by key."""
 
@@ -224,10 +230,10 @@ def range_item(
 
 
 def range_call(span: tuple[bytes, bytes], consistency: Consistency, **options: Unpack[RangeOptions]) -> Call:
-    from kvstore.client.range_results import range_decoder
+    from kvstore.client.range_results import decode_range
 
     body = protocol.read_body(range_item(span, **options))
-    return read_call(body, range_decoder(options.get("limit", 0)), read_kind(consistency))
+    return read_call(body, decode_range, read_kind(consistency))
 
 
 def key_call(key: bytes, *, is_local: bool) -> Call:
@@ -332,7 +338,6 @@ def endpoint_list(endpoints: str | Sequence[str] | None, keys: ClientKeys | None
                 parse_endpoint(endpoint)
             except ValueError as error:
                 raise ValueError(f"{VARIABLE}: {endpoint!r} {error}; expected {EXPECTED}") from None
-    note_client(found, are_default=endpoints is None)
     return found
 
 

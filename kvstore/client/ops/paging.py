@@ -73,8 +73,6 @@ class Pager:
         """Takes the answer to next_call(), and makes it name the revision that it shows."""
         assert self._spans, "a page after the last one"
         self._is_first = False
-        if self._selection.get("sort_by", "key") == "key":
-            page._mark_as_page()
         # A node names the store's present revision, also in its answer about an earlier one.
         page.revision = self._revision = self._revision or page.revision
         key, end = self._spans.popleft()
@@ -87,6 +85,7 @@ class Pager:
             return
         last = page.items[-1].key
         if self._selection.get("sort_by", "key") != "key":
+            page._mark_as_cut()
             return
         if not self._selection.get("descending", False):
             self._spans.appendleft((last + b"\0", end))

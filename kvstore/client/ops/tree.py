@@ -17,7 +17,7 @@ from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.paging import Pager
 from kvstore.client.results import DeleteResult, TreeDeleted
 from kvstore.client.steps import Steps
-from kvstore.protocol.key_paths import below, normal_path
+from kvstore.protocol.key_paths import SEPARATOR, below, normal_path
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 
 if TYPE_CHECKING:
@@ -35,6 +35,15 @@ def tree_path(path: str | bytes) -> bytes:
     if len(normal) > protocol.MAX_KEY_BYTES:
         raise errors.TooLarge(f"the path has {len(normal)} bytes, more than {protocol.MAX_KEY_BYTES}")
     return normal
+
+
+def named_path(path: str | bytes) -> bytes:
+    """As tree_path(), but refuses an empty last name, with which f"/users/{name}" would cover all users."""
+    if (encoded := kv.to_bytes(path, "path"))[-1:] in (b"", SEPARATOR):
+        shown = encoded.decode(errors="replace")
+        remedy = "drop the last slash" if encoded.strip(SEPARATOR) else "use the prefix '/'"
+        raise errors.EmptyKey(f"the last name of the path {shown!r} is empty. To mean all below it, {remedy}")
+    return tree_path(encoded)
 
 
 def spans_of(path: bytes) -> list[tuple[bytes, bytes]]:

@@ -78,7 +78,8 @@ def test_tree_shows_each_name_once_below_its_parent(cluster: FakeCluster) -> Non
 
 def test_del_recursive_takes_a_path_and_not_the_root(cluster: FakeCluster) -> None:
     fill(cluster, "/a", "/a/b", "/a/b/c", "/ab", "/a-b")
-    assert run(cluster, "del", "--recursive", "/a/").stdout == "deleted 3\n"
+    assert "drop the last slash" in run(cluster, "del", "--recursive", "/a/", expect=5).stderr
+    assert run(cluster, "del", "--recursive", "/a").stdout == "deleted 3\n"
     assert sorted(cluster.records) == [b"/a-b", b"/ab"]
     shown = json.loads(run(cluster, "-w", "json", "del", "--recursive", "/ab").stdout)
     assert shown == {"revision": 8, "deleted": 1, "pieces": 1}

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from itertools import product
 
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client import AsyncClient, Client
-from kvstore.client.ops import paging
+from kvstore.client import AsyncClient, Client, Operation
+from kvstore.client.ops import paging, tree
 from kvstore.state_machine import long_range_reads, reads, small_reads, state_machine, transactions
 from tests.kvstore.client.fake_server import FakeCluster
 
@@ -86,7 +87,6 @@ def test_what_a_node_cuts_is_read_on(cluster: FakeCluster, small_replies: None) 
     with Client(cluster.endpoints) as client:
         for number in range(10):
             client.put(f"/a/{number}", bytes(40))
-        assert client.prefix("/a/").more
         pages = list(client.pages("/a/"))
         assert [len(page.items) for page in pages] == [2] * 5 and pages[0].count == 10
         assert len(list(client.walk("/a"))) == 10
@@ -94,12 +94,60 @@ def test_what_a_node_cuts_is_read_on(cluster: FakeCluster, small_replies: None) 
         assert b"".join(backwards) == b"9876543210"
         [page] = client.pages("/a/", sort_by="mod")
         assert page.more and len(page.items) == 2, "what comes after it cannot be asked for, and that is told"
+        with pytest.raises(errors.TooLarge):
+            list(page)
+
+
+@pytest.mark.parametrize("sort_by", ["key", "mod", "version", "value"])
+def test_a_listing_is_the_same_however_the_node_cuts_it(cluster, request, sort_by):
+    asked = [
+        {"limit": limit, "descending": descending, "keys_only": keys_only, "revision": revision}
+        for limit, descending, keys_only, revision in product((0, 7, 10), *[(False, True)] * 2, (0, 11))
+    ]
+
+    async def awaited():
+        async with AsyncClient(cluster.endpoints) as client:
+            return [await client.under("/a").range("/", "0", sort_by=sort_by, **each) for each in asked]
+
+    with Client(cluster.endpoints) as client:
+        for number in (3, 1, 4, 5, 9, 2, 6, 8, 7, 0, 4, 8):
+            client.put(f"/a/{number}", str(number % 3) * 40)
+        whole = [client.under("/a").prefix("/", sort_by=sort_by, **each) for each in asked]
+        request.getfixturevalue("small_replies")
+        assert [client.under("/a").prefix("/", sort_by=sort_by, **each) for each in asked] == whole
+    assert asyncio.run(awaited()) == whole
+
+
+def test_the_names_of_a_path_are_read_on(cluster, monkeypatch):
+    whole = tree.children_call
+    monkeypatch.setattr(tree, "children_call", lambda path, kind, _, *rest: whole(path, kind, 2, *rest))
+    with Client(cluster.endpoints) as client:
+        fill(client, *(f"/a/{number}" for number in range(5)))
+        for path, limit, count in ("/a", 0, 5), ("a", 0, 5), ("/a", 3, 3):
+            found = client.children(path, limit=limit)
+            assert (len(found.items), found.more) == (count, count < 5)
+
+
+def test_an_empty_name_deletes_and_reads_nothing(cluster):
+    with Client(cluster.endpoints) as client:
+        fill(client, "/users/ann", "/users/bob", "/other")
+        part = client.under("/users")
+        refused = {
+            "": [client.delete_prefix, client.delete_all, Operation.delete_prefix, part.delete_all],
+            "/": [client.delete_tree, client.under, part.under],
+            "/users/": [client.delete_tree, client.under, part.delete_tree],
+        }
+        for name, methods in refused.items():
+            for method in [*methods, *([] if name else [client.delete_tree, part.delete_tree, client.under])]:
+                with pytest.raises(errors.EmptyKey):
+                    method(name)
+        assert (part.delete_tree("/").deleted, client.delete_all("/").deleted) == (2, 1)
 
 
 def test_delete_tree_takes_a_path_and_what_is_below_it(cluster: FakeCluster) -> None:
     with Client(cluster.endpoints) as client:
         fill(client, "/a", "/a/b", "/a/b/c", "/ab", "/a-b", "/a0")
-        assert client.delete_tree("a/") == (8, 3, 1), "in one revision"
+        assert client.delete_tree("a") == (8, 3, 1), "in one revision"
         assert [item.key for item in client.prefix("").items] == [b"/a-b", b"/a0", b"/ab"]
         assert client.delete_tree("/a") == (8, 0, 0)
 

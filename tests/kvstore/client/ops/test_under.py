@@ -49,14 +49,14 @@ def steps_of(store):
     yield "watch", lambda: seen(store.watch("/a", start_revision=12))
     yield "watch_tree", lambda: seen(store.watch_tree("/", start_revision=12))
     yield "watch_tree", lambda: seen(store.watch_tree("/t", start_revision=12))
-    yield "under", lambda: [store.under("t").get("/1"), store.under("/t/").under("/").prefix("/")]
+    yield "under", lambda: [store.under("t").get("/1"), store.under("/t").prefix("/")]
     yield "history", lambda: history(store)
     yield "delete", lambda: [store.delete("/a", previous=True), store.delete("/none")]
     yield "delete_prefix", lambda: store.delete_prefix("/t/1", previous=True)
     yield "delete_tree", lambda: store.delete_tree("/t/2")
     yield "delete_all", lambda: store.delete_all("/t/3")
-    yield "delete_tree", lambda: store.delete_tree("/")
-    yield "delete_all", lambda: store.delete_all("")
+    yield "delete_tree", lambda: store.delete_tree("/t")
+    yield "delete_all", lambda: store.delete_all("/")
 
 
 def history(store):
