@@ -93,7 +93,7 @@ export class LiveCache<Bytes extends boolean> implements Cache<Value<Bytes>> {
       sharedDeadline(options.timeoutMs ?? this.transport.timeoutMs, options.signal),
     ];
     const wanted = await this.#lastChange(deadline).catch((error) => {
-      if (hasCode(error, "wrong_cluster")) this.#end(error);
+      if (hasCode(error, "other_cluster")) this.#end(error);
       else if (!hasCode(error, "compacted", "future_revision")) throw naming(error, "cache", this.path);
       return Infinity;
     });
@@ -108,9 +108,9 @@ export class LiveCache<Bytes extends boolean> implements Cache<Value<Bytes>> {
     this.close();
   }
 
-  /** The client goes on with a wiped or restored cluster. Its keys must not pass for changes of these. */
+  /** After a wipe or restore, the old keys must not pass for present ones. */
   get #valid(): Map<string, WireRecord> {
-    if (hasCode(this.signal.reason, "wrong_cluster")) throw this.signal.reason;
+    if (hasCode(this.signal.reason, "other_cluster")) throw this.signal.reason;
     return this.#records;
   }
 
@@ -132,7 +132,7 @@ export class LiveCache<Bytes extends boolean> implements Cache<Value<Bytes>> {
         await this.#report(await (isOutdated || this.#isInDoubt ? this.#readAll(options) : this.#readChanges(options)));
         isOutdated = isTold = false;
       } catch (error) {
-        if (hasCode(error, "wrong_cluster")) this.#end(error);
+        if (hasCode(error, "other_cluster")) this.#end(error);
         if (this.signal.aborted) return;
         isOutdated = true;
         if (hasCode(error, "compacted", "future_revision")) continue;

@@ -37,7 +37,7 @@ export class RenewedLease implements Lease {
         transport.throwIfEnded();
         return new RenewedLease(transport, grant, sinceSent);
       } catch (error) {
-        if (!hasCode(error, "lease_not_found", "wrong_cluster")) throw error;
+        if (!hasCode(error, "lease_not_found")) throw error;
       }
     }
   }
@@ -61,7 +61,7 @@ export class RenewedLease implements Lease {
     const revoked = this.#transport.control.ask({ op: "revoke_lease", lease: this.id, cluster: this.cluster }, options);
     this.#transport.finishBeforeClose(revoked);
     await revoked.catch((error) => {
-      if (hasCode(error, "lease_not_found", "wrong_cluster", "closed")) return;
+      if (hasCode(error, "lease_not_found", "other_cluster", "closed")) return;
       // Nobody renews the lease any more, so its keys end in any case.
       throw naming(error, `revoke lease ${this.id}`, undefined, { mayHaveApplied: true });
     });
@@ -110,7 +110,7 @@ export class RenewedLease implements Lease {
       if (sinceSent() < this.#sinceAnswered()) this.#sinceAnswered = sinceSent;
     } catch (error) {
       // After any other error, the lease still has its time, and the next renewal may succeed.
-      if (hasCode(error, "lease_not_found", "wrong_cluster")) this.lose((error as Error).message);
+      if (hasCode(error, "lease_not_found", "other_cluster")) this.lose((error as Error).message);
     }
   }
 }

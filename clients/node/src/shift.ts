@@ -70,7 +70,7 @@ export class Shift<Bytes extends boolean> extends Claimant<Bytes> {
         await nextTurn(); // so that the jobs which end in this turn share a request
       }
     } catch (error) {
-      if (hasCode(error, "lease_not_found", "wrong_cluster")) this.lease.lose((error as Error).message);
+      if (hasCode(error, "lease_not_found", "other_cluster")) this.lease.lose((error as Error).message);
     } finally {
       stopListening();
       this.#waiting?.stop.abort();
@@ -118,7 +118,7 @@ export class Shift<Bytes extends boolean> extends Claimant<Bytes> {
   async #recover(slots: Slots<Bytes>, count: number, error: unknown): Promise<void> {
     this.#isReady = true;
     this.#isUnsure ||= (error as AssentError).mayHaveApplied;
-    if (hasCode(error, "lease_not_found", "wrong_cluster", "aborted", "closed")) throw error;
+    if (hasCode(error, "lease_not_found", "other_cluster", "aborted", "closed")) throw error;
     if (hasCode(error, "space_exceeded") && count) {
       this.#most = count > 1 ? 1 : 0; // the ends go on alone meanwhile
       if (this.#most) return;

@@ -1,5 +1,6 @@
 // Helpers for abort signals and time.
 
+import { addAbortListener } from "node:events";
 import { uptime } from "node:os";
 import type { CallOptions } from "./types.js";
 
@@ -22,15 +23,15 @@ export function onAbort(signal: AbortSignal | undefined, listener: () => void): 
   }
   const all = listeners.get(signal) ?? new Set();
   listeners.set(signal, all.add(listener));
-  signal.addEventListener("abort", tellListeners);
+  if (all.size === 1) addAbortListener(signal, tellListeners); // no other listener can stop this one
   return () => {
     all.delete(listener);
     if (!all.size) signal.removeEventListener("abort", tellListeners);
   };
 }
 
-function tellListeners(this: AbortSignal): void {
-  for (const listener of listeners.get(this) ?? []) listener();
+function tellListeners({ target }: Event): void {
+  for (const listener of listeners.get(target as AbortSignal) ?? []) listener();
 }
 
 /** Makes a signal run `check` whenever it is read, because no timer fires while the event loop is blocked. */

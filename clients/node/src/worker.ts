@@ -15,7 +15,7 @@ import { warn } from "./warnings.js";
 
 const STOP_MS = 25_000; // within the 30 s after which Kubernetes kills a process
 const GRACE_MS = 3000; // for an aborted handler to end, and for the cluster to take back its job
-const PASSING = ["timeout", "outcome_unknown", "space_exceeded", "lease_not_found", "wrong_cluster"] as const;
+const PASSING = ["timeout", "outcome_unknown", "space_exceeded", "lease_not_found"] as const;
 
 /** The attempt whose handler makes the present call. */
 const caller = new AsyncLocalStorage<object>();

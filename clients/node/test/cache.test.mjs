@@ -130,12 +130,12 @@ test("after a restore, a cache throws in place of its old values, and a new one 
   await cluster.run("assent", "snapshot", "save", "saved.backup");
   await client.put("/r/k", "lost");
   const { cache, told } = await listened(client, "/r");
-  const waited = assert.rejects(cache.waitFor("never"), { code: "wrong_cluster" });
+  const waited = assert.rejects(cache.waitFor("never"), { code: "other_cluster" });
   await cluster.run("wipe", "saved.backup");
   await waited;
   for (const read of [() => cache.get("k"), () => cache.copy(), () => cache.catchUp()])
-    await assert.rejects(async () => read(), { code: "wrong_cluster" });
-  assert.deepEqual([(await client.cache("/r")).get("k"), told.length], ["saved", 1]);
+    await assert.rejects(async () => read(), { code: "other_cluster" });
+  assert.deepEqual([(await (await clientOf(t, cluster)).cache("/r")).get("k"), told.length], ["saved", 1]);
 });
 
 for (const hidden of [false, true]) {

@@ -103,11 +103,13 @@ test("without its history, watch throws and follow begins again", async (t) => {
 for (const backup of [null, "saved.backup"]) {
   test(`nothing of the old cluster counts after a ${backup ? "restore" : "wipe"}`, async (t) => {
     const client = await clientOf(t, cluster);
+    const other = { code: "other_cluster" };
     const lease = await client.lease({ ttlSeconds: 600 });
     const { revision } = await client.put("/old", "");
-    const watched = assert.rejects(next(client.watch("/r/", { afterRevision: revision })), { code: "wrong_cluster" });
+    const watched = assert.rejects(next(client.watch("/r/", { afterRevision: revision })), other);
     const follower = client.follow("/r/");
     await next(follower);
+    const ended = [next(follower), client.work("/q", () => {}).wait()].map((each) => assert.rejects(each, other));
     let when;
     const work = async ({ signal, fence }) => {
       when = fence;
@@ -116,15 +118,18 @@ for (const backup of [null, "saved.backup"]) {
       await until(() => signal.aborted);
     };
     await assert.rejects(client.lock("/lock", work, { ttlSeconds: 600 }), { code: "lock_lost" });
-    await watched;
-    assert.equal((await next(follower)).type, "snapshot");
+    await Promise.all([watched, ...ended]);
+    for (const call of [
+      client.put("/r/k", ""),
+      client.get("/old"),
+      client.lock("/lock", work),
+      client.take("/q", work),
+    ].map((each) => assert.rejects(each, other)))
+      await call;
+    const fresh = await clientOf(t, cluster);
     for (const old of [{ lease }, { when }])
-      await assert.rejects(client.put("/r/k", "", old), { code: "wrong_cluster" });
-    if (!backup) await cluster.run("grant", lease.id);
-    await client.put("/r/k", "new", { lease: lease.id });
-    await lease.revoke();
-    assert.equal((await next(follower)).value, "new");
-    assert(await client.get("/r/k"));
+      await assert.rejects(fresh.put("/r/k", "", old), { code: "wrong_cluster" });
+    assert.equal(await fresh.get("/r/k"), null);
   });
 }
 
