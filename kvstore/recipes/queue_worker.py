@@ -41,6 +41,7 @@ from kvstore.errors import (
 )
 from kvstore.protocol import recipes
 from kvstore.recipes.background_steps import Background, Bell
+from kvstore.recipes.fork_server import is_repeating_imports
 from kvstore.recipes.queue_claim import Claim, Outcome, Taken, is_store_full
 from kvstore.recipes.queue_job import NO_OUTCOME
 from kvstore.recipes.queue_slots import Slots, Tasks, Threads
@@ -85,10 +86,11 @@ class Worker(Recipe[AnyClient], OfOneProcess):
         self._error: Exception | None = None  # that has ended the worker
         self._stop_at = math.inf  # when the handlers are interrupted
         self._stop_timers: list[TimeLimit] = []
-        self._is_cut = self._has_stopped = False
+        self._is_cut, self._has_stopped = False, is_repeating_imports()
         self._line = Background(client, self._wait_in_line, "assent-worker-line")
         self._main = Background(client, self._run, "assent-worker")
-        self._main.ensure()
+        if not self._has_stopped:
+            self._main.ensure()
 
     @both.steps
     def wait(self) -> Steps[None]:
