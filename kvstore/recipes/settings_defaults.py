@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from types import NoneType
-from typing import Any, NamedTuple
+from typing import Any, ForwardRef, NamedTuple
 
 from pydantic.fields import FieldInfo
+from pydantic_core import PydanticUndefined
 
 from kvstore.recipes.settings_errors import KeysConflict
 from kvstore.recipes.settings_types import is_model, members_of, places_of
+
+
+def _is_table(value: Any) -> bool:
+    return isinstance(value, Mapping) and not is_model(type(value))
 
 
 class Default(NamedTuple):
@@ -20,7 +26,7 @@ class Default(NamedTuple):
     value: Any
 
     def inner(self, name: str) -> Any:
-        return self.value.get(name) if isinstance(self.value, dict) else getattr(self.value, name, None)
+        return self.value.get(name) if _is_table(self.value) else getattr(self.value, name, None)
 
     def rest(self, given: set[str], key: str) -> dict[str, Any]:
         """Returns the arguments that made the default, but for the `given` names. Raises KeysConflict.
@@ -30,7 +36,7 @@ class Default(NamedTuple):
         """
         places, value = places_of(self.model).values(), self.value
         replaced = {each.owner for each in places if each.name in given}
-        if isinstance(value, dict):
+        if _is_table(value):
             spellings = {each.name for each in places if each.owner in replaced}
             return {name: each for name, each in value.items() if name not in spellings}
         names = {each.owner: each.equals[0] for each in reversed(places) if hasattr(value, each.owner)}
@@ -62,15 +68,21 @@ class Default(NamedTuple):
         return {names[each]: getattr(value, each) for each in rest}
 
 
-def default_of(field: FieldInfo, inherited: Any) -> Default | None:
+def default_of(field: FieldInfo, inherited: Any, key: str) -> Default | None:
     """`inherited` is the field's value in the default of the model around it, if there is one.
 
     Of a union, the keys may choose another member. So it has no default that they change.
+    Raises KeysConflict.
     """
     models, value = [each for each in members_of(field.annotation) if each is not NoneType], inherited
-    if len(models) != 1 or not is_model(models[0]):
+    if len(models) != 1 or not (is_model(models[0]) or isinstance(models[0], ForwardRef)):
         return None
     if value is None:
         with suppress(Exception):  # a factory may need the other fields, or what the keys make needless
             value = field.get_default(call_default_factory=True)
-    return Default(models[0], value) if isinstance(value, dict) or models[0] in type(value).__mro__ else None
+    if isinstance(models[0], ForwardRef):
+        if value is None or value is PydanticUndefined:
+            return None
+        remedy = "define it at the top of its module, or call model_rebuild() before the start"
+        raise KeysConflict(f"{key} would lose its default, since its class is unknown: {remedy}")
+    return Default(models[0], value) if _is_table(value) or models[0] in type(value).__mro__ else None

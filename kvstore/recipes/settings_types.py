@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from annotationlib import Format
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from functools import lru_cache
 from types import UnionType
-from typing import Annotated, Any, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from pydantic import AliasChoices, AliasPath, BaseModel, RootModel
+from pydantic.dataclasses import is_pydantic_dataclass, rebuild_dataclass
 from pydantic.fields import FieldInfo
 
 
@@ -35,11 +36,26 @@ def members_of(annotation: Any) -> list[Any]:
     if origin is Annotated:
         return members_of(get_args(annotation)[0])
     if is_a(annotation, RootModel):
-        return members_of(annotation.model_fields["root"].annotation)
+        return members_of(_fields_of(annotation)["root"].annotation)
+    if hasattr(origin, "__value__"):
+        return members_of(_substituted(origin, get_args(annotation)))
+    if origin is not None and is_model(origin):
+        return [origin]
     for wrapped in ("__value__", "__supertype__"):  # of a type alias, and of a NewType
         if not isinstance(annotation, type) and hasattr(annotation, wrapped):
             return members_of(getattr(annotation, wrapped))
     return [Any if annotation is object or isinstance(annotation, TypeVar) else annotation]
+
+
+def _substituted(alias: Any, arguments: tuple[Any, ...]) -> Any:
+    """Returns the type that a generic alias stands for."""
+    names, value = alias.__type_params__, alias.__value__
+    given = {name: name.__default__ if name.has_default() else Any for name in names}
+    given.update(zip(names, arguments))
+    if isinstance(value, TypeVar):
+        return given.get(value, Any)
+    inner = () if isinstance(value, type) else getattr(value, "__parameters__", ())
+    return value[tuple(given.get(name, Any) for name in inner)] if inner else value
 
 
 def is_a(member: Any, kind: Any) -> bool:
@@ -90,15 +106,20 @@ def places_of(*models: Any) -> dict[str, Place]:
     return places
 
 
-def _fields_of(model: Any) -> Mapping[str, FieldInfo]:
-    if known := getattr(model, "model_fields", None) or getattr(model, "__pydantic_fields__", None):
-        return known  # type: ignore[no-any-return]
+def complete(model: Any) -> None:
+    """Resolves the names of classes that were defined after the model. pydantic waits for its first use."""
     if is_a(model, BaseModel):
-        return {}
-    hints = dict.fromkeys(getattr(model, "__annotations__", ()), str | None)
-    with suppress(NameError):  # a type that only a function knows
-        hints = get_type_hints(model)
-    found = {name: field_of([hint]) for name, hint in hints.items()}
+        model.model_rebuild(raise_errors=False)
+    elif is_pydantic_dataclass(model):
+        rebuild_dataclass(model, raise_errors=False)
+
+
+def _fields_of(model: Any) -> Mapping[str, FieldInfo]:
+    complete(model)
+    if is_a(model, BaseModel) or is_pydantic_dataclass(model):
+        return model.__pydantic_fields__  # type: ignore[no-any-return]
+    hints = get_type_hints(model, format=Format.FORWARDREF)  # some names only a type checker knows
+    found = {name: field_of([hint]) for name, hint in hints.items() if get_origin(hint) is not ClassVar}
     for each in fields(model) if is_dataclass(model) else ():
         if each.name in found and each.default is not MISSING:
             found[each.name].default = each.default

@@ -238,6 +238,7 @@ TABLE = {
     "kvstore/recipes/local_line.py": Room(
         ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "os", "threading"}
     ),
+    "kvstore/recipes/fork_server.py": Room((), PURE | {"sys"}),
     "kvstore/recipes/uwsgi_master.py": Room(("kvstore.client",), PURE | {"os", "sys", "uwsgidecorators"}),
     "kvstore/recipes/cache_file.py": Room(
         ("kvstore.errors", "kvstore.client", "kvstore.system.durable_files"),
@@ -270,7 +271,8 @@ TABLE = {
     **{
         f"kvstore/recipes/{name}.py": Room(
             ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
-            PURE | {"pydantic", "pydantic_core", "pydantic_settings", "difflib", "traceback"},
+            PURE
+            | {"pydantic", "pydantic_core", "pydantic_settings", "annotationlib", "difflib", "traceback"},
         )
         for name in ("settings", "settings_defaults", "settings_errors", "settings_fields", "settings_types")
     },
