@@ -275,7 +275,8 @@ def test_a_restored_replica_stays_equal_with_a_stored_constant_or_a_frozen_class
 
 
 @pytest.mark.full
-def test_a_rehearsal_finds_a_first_state_that_depends_on_the_hash_seed():
+def test_a_rehearsal_finds_a_first_state_that_depends_on_the_hash_seed(monkeypatch):
+    monkeypatch.setenv("FORCE_COLOR", "1")  # as many CI systems do, and Python then colours its tracebacks
     with pytest.raises(NotDeterministic, match=r"__init__.*self\.free"):
         Rehearsal(Seats, seed=1).check()
 
