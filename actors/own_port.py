@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from actors.errors import EndpointUnusable
-from actors.host_lookup import is_own_address
+from actors.host_lookup import is_loopback, is_own_address
 
 _LOOPBACK_OF = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "0": "127.0.0.1", "::": "[::1]"}
 
@@ -17,6 +17,12 @@ def _host_and_port(endpoint: str) -> tuple[str, str]:
     """Both are empty unless the endpoint is one of TCP."""
     host, _, port = endpoint.partition("tcp://")[2].rpartition(":")
     return host.strip("[]"), port
+
+
+def is_private(endpoint: str) -> bool:
+    """Whether only this machine can reach a port that has this real endpoint."""
+    host, _ = _host_and_port(endpoint)
+    return not host or (host not in _LOOPBACK_OF and is_loopback(host))
 
 
 def with_scheme(address: str) -> str:

@@ -13,12 +13,13 @@ from pathlib import Path
 from random import Random
 
 from actors import Clock, Codec, System, Transport, ZeroMqTransport
-from actors.own_port import without_wildcard
+from actors.own_port import is_private, without_wildcard
 from actors.shared_key import SharedKey
 from actors.transport import PEER_PORT
 from raft.applier.replica_applier import ReplicaApplier
 from raft.core import Core
 from raft.core.entries import NodeId, Recovered
+from raft.core.errors import BadArgument
 from raft.core.membership import Configuration
 from raft.core.ready import Right
 from raft.disk.data_directory import DataDirectory
@@ -53,6 +54,7 @@ class Plan:
     forwards: bool
     listen: str | None
     key: SharedKey | None
+    insecure: bool
     settings: ReplicaSettings
     clock: Clock
     rng: Random
@@ -120,6 +122,8 @@ class Assembly:
         transport = transport or ZeroMqTransport(guard=self.plan.key)
         try:
             self.system = self._build(transport)
+            if self._has_own_transport and not (self.plan.key or self.plan.insecure):
+                _refuse_if_open(transport.endpoint(PEER_PORT))  # only the system knows where a name leads
         except BaseException:
             transport.close()
             raise
@@ -191,7 +195,9 @@ class Assembly:
         fence: Fence = directory.fence() if directory else MemoryFence()
         withdraw_behind(fence, core)
         timeout, cluster_id = settings.election_timeout_seconds, settings.cluster_id
-        home = Home(timeout, directory.keep_right, cluster_id=cluster_id) if directory else None
+        home = (
+            Home(timeout, directory.keep_right, cluster_id=cluster_id, awaits_all=True) if directory else None
+        )
         if journal is None or not isinstance(machine, Guarded):
             applier = ReplicaApplier(machine, fence, session_name, settings.heartbeat_interval_seconds)
             return applier, IntroducingReplication(core, self.storage, home=home)
@@ -210,3 +216,11 @@ class Assembly:
         if self.plan.forwards:
             make = partial(ChangeForwarder, session_name, self.plan.settings.election_timeout_seconds)
         return make(version=version, **self.plan.callbacks)
+
+
+def _refuse_if_open(endpoint: str) -> None:
+    if not is_private(endpoint):
+        raise BadArgument(
+            f"without a key, anyone who reaches {endpoint} could change the state. Pass `keys` from "
+            "make_key_file(), a loopback address, or insecure=True where the network keeps everyone else out"
+        )

@@ -75,6 +75,7 @@ class Replica(CommandApi, OperatorApi):
         storage: Storage | DataDirectory | Path | str,
         listen: str | None = None,
         keys: Path | str | None = None,
+        insecure: bool = False,
         transport: Transport | None = None,
         settings: ReplicaSettings | None = None,
         hooks: Hooks | None = None,
@@ -83,15 +84,15 @@ class Replica(CommandApi, OperatorApi):
     ) -> None:
         """`members` has each replica's address, as `HOST:PORT`. This one listens at its own, or at `listen`.
 
-        A new cluster begins with these members. If the cluster exists already, its log has the members, and
-        only this replica's endpoint is used. A replica that `joins` is not a member until a leader adds it.
+        A new cluster begins once all have started. If it exists already, its log has the members, and only
+        this replica's endpoint is used. A replica that `joins` is not a member until a leader adds it.
 
         With `forwards`, this replica takes commands in any role, and repeats commands and queries until their
         deadlines. Each command is applied once, in the order of the calls, and reports only its last stage.
 
-        `keys` is a file from make_key_file(). Then peers must have the same, and all traffic is encrypted.
-        `storage` is a directory for the write-ahead log, or a Storage. Raises StorageError if it cannot be
-        used, and EndpointUnusable if the endpoint cannot be bound.
+        `keys` is a file from make_key_file(), which all replicas share. It encrypts their traffic. Without
+        it, only an `insecure` one listens beyond loopback. `storage` is a directory for the write-ahead log,
+        or a Storage. Raises StorageError, and EndpointUnusable if the endpoint cannot be bound.
         """
         require_posix("a replica")
         if node_id not in members:
@@ -102,8 +103,7 @@ class Replica(CommandApi, OperatorApi):
         if keys is not None and transport is not None:
             raise ValueError("`keys` cannot encrypt a transport of your own: leave one of the two out")
         key = None if keys is None else SharedKey(keys)
-        self.node_id = node_id
-        self.settings = settings or ReplicaSettings()
+        self.node_id, self.settings = node_id, settings or ReplicaSettings()
         self.failure: BaseException | None = None  # what ended the loop, if it was not told to end
         self._listed = () if joins else sorted(members)  # the list with which an empty directory would found
         self._hooks = hooks or Hooks()
@@ -117,7 +117,8 @@ class Replica(CommandApi, OperatorApi):
         self._changed = threading.Condition(self._lock)  # the role, or _is_over
         self._thread: threading.Thread | None = None
         self._is_stopping = False
-        surroundings = listen and self._endpoint_of(listen), key, self.settings, self._clock, rng or Random()
+        port = listen and self._endpoint_of(listen), key, insecure
+        surroundings = *port, self.settings, self._clock, rng or Random()
         plan = Plan(node_id, machine, members, joins, forwards, *surroundings, self._callbacks())
         self._parts = Assembly(plan, storage, transport)
         self._system, self._configuration = self._parts.system, self._parts.founded

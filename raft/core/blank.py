@@ -4,7 +4,7 @@ A node is *blank* from a start with an empty log until it takes part. Either it 
 It must not found a second cluster beside the one that it has forgotten. So, while a node is blank:
 
 1. As one of the first members of a cluster, it neither votes nor campaigns until all the others have answered
-   it. It does not wait for members that it has never reached, so that a new cluster can begin without them.
+   it. The core's owner may let a new cluster begin without members that it has never reached.
 2. It takes entries and terms only from members that have answered it.
 3. A member that knows another storage id for its name refuses it. Then the node is no longer one of the first
    members. It waits until it is given the lost member's place; until then, no member answers it.

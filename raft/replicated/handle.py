@@ -24,6 +24,7 @@ class Options(TypedDict, total=False):
     joins: bool
     listen: str | None
     keys: Path | str | None
+    insecure: bool
     transport: Transport | None
     settings: ReplicaSettings | None
     hooks: Hooks | None

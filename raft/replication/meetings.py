@@ -52,7 +52,7 @@ class Home(NamedTuple):
     if_unanswered: str = (
         "if a cluster exists, start {name} with its cluster_id and joins=True, and add it at the leader. "
         "Otherwise start the silent members, and check that they reach {name}. If they are gone for good, "
-        "restart {name}. For a new cluster, stop all replicas and empty their directories"
+        "leave them out of `members`. For a new cluster, stop all replicas and empty their directories"
     )
     if_founded: str = (
         "start a majority of its voters. If a majority has lost its data for good, call recover() on the "
@@ -64,6 +64,8 @@ class Home(NamedTuple):
     )
     cluster_id: int = 0
     endpoint_in: Callable[[str], str] = lambda address: address  # of a configuration
+    # Founders also wait for members that they have never reached: the only one with data may be down.
+    awaits_all: bool = False
 
 
 class _Stranger(NamedTuple):
@@ -211,8 +213,9 @@ class Meetings:
         if self._core.last_index:  # restored: a silent member may be of the cluster that it replaces
             blank.release(lambda node: now < self._connected_at)
             return
-        for node in filter(host.reaches, sorted(blank.awaited & self._core.configuration.members)):
-            self._reached_at.setdefault(node, now)
+        for node in sorted(blank.awaited & self._core.configuration.members):
+            if self.home.awaits_all or host.reaches(node):
+                self._reached_at.setdefault(node, now)
         blank.release(lambda node: now < self._connected_at or node in self._reached_at or host.reaches(node))
 
     @property
@@ -238,8 +241,8 @@ class Meetings:
             log.warning(
                 "event=may_not_begin silent=%s reason=%r remedy=%r",
                 ",".join(silent),
-                "this node has no data, and has reached a member that may have some. It founds no cluster "
-                "until that member answers, or this node restarts",
+                "this node has no data, and a silent member may have some. It founds no cluster until that "
+                "member answers" + ("" if self.home.awaits_all else ", or this node restarts"),
                 self.home.if_unanswered.format(name=self._core.node_id),
             )
 

@@ -9,7 +9,7 @@ import pytest
 
 from actors import MemoryTransport
 from examples.counter import Counter
-from raft import Configuration
+from raft import Configuration, assembly
 from raft.changes import Verb
 from raft.core.entries import SnapshotMeta
 from raft.core.errors import ConfigurationRefused, Fenced
@@ -20,7 +20,7 @@ from raft.disk.data_directory import DataDirectory
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.rehearsal import Rehearsal
 from raft.replica import Replica, ReplicaSettings, recover
-from raft.replication.meetings import REPEAT_SECONDS, STRANGER_SECONDS, Meetings
+from raft.replication.meetings import REPEAT_SECONDS, STRANGER_SECONDS, Home, Meetings
 
 
 class World(Rehearsal):
@@ -77,6 +77,12 @@ class World(Rehearsal):
 
 
 @pytest.fixture
+def hasty(monkeypatch):
+    """Founders leave out a member that they have never reached, as nodes and the replicas of 2.0 do."""
+    monkeypatch.setattr(assembly, "Home", lambda *given, awaits_all, **named: Home(*given, **named))
+
+
+@pytest.fixture
 def make(tmp_path):
     made = []
     yield lambda *arguments: made.append(World(tmp_path, *arguments)) or made[0]
@@ -92,6 +98,7 @@ def test_the_first_entry_has_all_ids_and_the_addresses_stay_as_given(make):
     assert {*world.totals().values()} == {5}
 
 
+@pytest.mark.usefixtures("hasty")
 def test_an_absent_founder_counts_once_a_leader_has_recorded_it(make):
     world = make("n1 n2")
     world.add(5)
@@ -106,6 +113,7 @@ def test_an_absent_founder_counts_once_a_leader_has_recorded_it(make):
     assert {*world.totals().values()} == {7}
 
 
+@pytest.mark.usefixtures("hasty")
 def test_a_late_founder_votes_while_it_still_lacks_the_entry_with_its_id(make):
     world = make("n1 n2")
     leader = world.leader()
@@ -131,6 +139,7 @@ def test_a_member_may_be_renewed_before_it_has_started_again(make):
     assert "n2" in world.finish(renewal).voters
 
 
+@pytest.mark.usefixtures("hasty")
 def test_not_even_force_makes_a_majority_depend_on_an_absent_founder(make):
     world = make("n1 n2")
     world.add(5)
@@ -235,6 +244,7 @@ def test_a_member_answers_founders_whose_names_it_knows_with_other_directories(m
 
 
 @pytest.mark.parametrize("way_on", ["it answers", "the founders restart"])
+@pytest.mark.usefixtures("hasty")
 def test_a_member_that_was_reached_and_silent_blocks_the_founding(make, way_on, monkeypatch, caplog):
     monkeypatch.setattr(Meetings, "answer", lambda *_: None)  # as release 0.6
     world = make("n1", "n1")
@@ -292,6 +302,7 @@ def test_a_founder_that_got_another_directory_while_the_others_waited_is_renewed
 
 @pytest.mark.parametrize("pause_seconds", [0, 0.3, 4])
 @pytest.mark.parametrize(("first", "second"), [("n1", "n3"), ("n3", "n1")])
+@pytest.mark.usefixtures("hasty")
 def test_two_of_three_found_a_cluster_in_any_order_and_at_any_pace(
     make, first, second, pause_seconds, caplog
 ):
@@ -301,6 +312,29 @@ def test_two_of_three_found_a_cluster_in_any_order_and_at_any_pace(
     world.add(5)
     assert {*world.totals().values()} == {5}
     assert "may_not_begin" not in caplog.text
+
+
+def test_two_empty_replicas_serve_nothing_while_the_third_is_down(make, caplog):
+    world = make()
+    world.add(5)
+    world.stop("n3")
+    world.wipe("n1", "n2")
+    world.start("n1"), world.start("n2")
+    assert not world.run_until(world.leaders, seconds=10)
+    assert "event=may_not_begin silent=n3" in caplog.text
+
+
+@pytest.mark.parametrize("way_on", ["it starts", "it is left out"])
+def test_founders_go_on_once_all_have_answered(make, way_on):
+    world = make("n1 n2")
+    world.run(5)
+    if way_on == "it starts":
+        world.start("n3")
+    else:
+        world.stop("n1", "n2")
+        world.start("n1", listed="n1 n2"), world.start("n2", listed="n1 n2")
+    world.add(5)
+    assert {*world.totals().values()} == {5}
 
 
 def test_the_log_tells_once_of_a_list_that_could_found_a_twin(make, caplog):
@@ -331,6 +365,7 @@ def test_status_tells_the_term_of_the_last_entry_which_may_be_older_than_the_pre
     assert told["term"] - 5 == told["last_term"] > old.term
 
 
+@pytest.mark.usefixtures("hasty")
 def test_a_twin_and_the_survivor_ignore_each_other(make, caplog):
     world = make()
     world.add(5, 0)
@@ -388,6 +423,7 @@ def test_a_sole_founder_stops_for_good_when_it_hears_the_cluster_that_it_had(mak
     assert world.totals() == {"n1": 7}
 
 
+@pytest.mark.usefixtures("hasty")
 def test_a_single_replica_goes_on_when_another_cluster_only_lists_its_name(make):
     world = make("n2 n3")
     world.add(5)

@@ -7,7 +7,8 @@ import sys
 import pytest
 
 import raft
-from actors import EndpointUnusable, MemoryNetwork
+from actors import EndpointUnusable, MemoryNetwork, ZeroMqTransport
+from actors.own_port import is_private
 from actors.shared_key import SharedKey
 from raft.changes import Verb
 from raft.replica import Hooks, make_key_file
@@ -117,7 +118,20 @@ def test_a_replica_listens_at_one_address_and_logs_another(site):
         site.start("n2")
 
 
+def test_without_a_key_a_replica_listens_only_on_loopback_unless_it_is_insecure(site, monkeypatch):
+    monkeypatch.setattr(ZeroMqTransport, "endpoint", lambda *_: "tcp://192.0.2.1:7501")  # it binds loopback
+    with pytest.raises(ValueError, match=r"without a key.*insecure=True"):
+        site.start("n1", "n1")
+    assert add(site.start("n1", "n1", insecure=True), 1) == 1
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "[::1]", "[::ffff:127.0.0.1]", "0.0.0.0", "[::]", "10.0.0.1"])
+def test_which_ports_are_private(host):
+    assert is_private(f"tcp://{host}:1") == ("127" in host or host == "[::1]") and is_private("ipc://socket")
+
+
 def test_a_wildcard_means_loopback_on_one_machine_and_is_refused_among_several(site, monkeypatch):
+    use_keys(site)
     wild = {name: at.replace("127.0.0.1", "0.0.0.0") for name, at in site.at.items()}
     replica = site.start("n1", members={"n1": wild["n1"]})
     assert (add(replica, 1), replica.members.addresses) == (1, site.members("n1"))

@@ -127,7 +127,7 @@ class BaseClient(Methods[AnyClient]):
     def __reduce__(self) -> tuple[Callable[..., Self], tuple[Any, ...]]:
         """A copy, in this process or another, has its own connection and session."""
         make = partial(
-            _copy,
+            _make_copy,
             type(self),
             self._guard,
             timeout_seconds=self._timeout_seconds,
@@ -370,7 +370,7 @@ class BaseClient(Methods[AnyClient]):
             self._listeners.remove(listener)
 
 
-def _copy[Copy: BaseClient[Any]](
+def _make_copy[Copy: BaseClient[Any]](
     kind: type[Copy], guard: WriteGuard | None, endpoints: Sequence[str], **options: Any
 ) -> Copy:
     client = kind(endpoints, **options)
