@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 VARIABLE = "ASSENT_ENDPOINTS"  # ignored if it is empty
 KEYS_VARIABLE = "ASSENT_KEYS"  # names a key file; ignored if it is empty
-TEST_VARIABLE = "ASSENT_RUNNING_TEST"
+TEST_VARIABLE = "PYTEST_ASSENT_FILE"  # names that begin with ASSENT_ are settings
 LOCAL_CLUSTER = "tcp://127.0.0.1:7001,tcp://127.0.0.1:7002,tcp://127.0.0.1:7003"
 
 

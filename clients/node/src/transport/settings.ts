@@ -45,7 +45,7 @@ export function readKeys(path: string): Keys {
 
 /** The cluster of a running test of the pytest plugin, if this process would use the usual one. */
 function endpointsOfTest(): string | undefined {
-  const path = process.env.ASSENT_RUNNING_TEST;
+  const path = process.env.PYTEST_ASSENT_FILE;
   if (!path || !existsSync(path)) return;
   const [own, ...usual] = readFileSync(path, "utf8").split("\n");
   return usual.includes(process.env.ASSENT_ENDPOINTS ?? "") ? own : undefined;
