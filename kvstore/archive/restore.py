@@ -1,6 +1,7 @@
 """Makes the data directory of a node from a moment of an archive, or a backup file.
 
 Users and keys that this cluster or a later one no longer has at its end are removed: they may have leaked.
+So are rights and passwords: see `later_access.py`.
 Comparing moments also finds removals within a gap, and is not misled by attempts that a cluster refused.
 For the same reason, a login of etcd's clients that any of these ends asks for is switched on.
 """
@@ -16,6 +17,7 @@ from typing import NamedTuple
 
 from kvstore.archive.catalog import Mark, ms_of
 from kvstore.archive.errors import DamagedArchive, NoSuchMoment
+from kvstore.archive.later_access import Later, take_back_access
 from kvstore.archive.owner import Owner
 from kvstore.archive.replay import Rebuilt, Replay
 from kvstore.archive.stops import AtTime
@@ -37,7 +39,7 @@ class Moment(NamedTuple):
     rebuilt: Rebuilt
     mark: Mark
     removed: list[str]  # users, and keys as USER/LABEL
-    changed: list[str]  # users that had another password or other rights later; they are as they were
+    changed: list[str]  # users that had another password or other rights later
     warnings: list[str]
     added: list[str]  # users and keys that came later, and so are missing
 
@@ -53,6 +55,7 @@ class _Access(NamedTuple):
     # The number of a user or a key is the index of the entry that added it. The cluster never had those of
     # the wanted moment with a number above this one.
     shared_index: float = inf
+    shared_users: list[User] | None = None  # as they were at that index
 
     @classmethod
     def of(cls, rebuilt: Rebuilt) -> _Access:
@@ -83,7 +86,7 @@ def store_at(replay: Replay, when: When) -> Rebuilt:
 def moment_of(
     replay: Replay, when: When, *, keeps_users: bool = False, later: Sequence[Replay] = ()
 ) -> Moment:
-    """Returns the store as it was, without the users and keys that were removed later, unless `keeps_users`.
+    """Returns the store as it was, without the access that was taken away later, unless `keeps_users`.
 
     The same revision gives the same store, as long as nobody changes users or other settings. `later` are the
     archives of the clusters that have followed this one, the oldest first.
@@ -146,20 +149,24 @@ def _unknown_after(mark: Mark, why: str) -> str:
 
 def _with_branches(ends: list[_Access], replay: Replay, revision: int) -> tuple[list[_Access], list[str]]:
     """Notes where each cluster has left the past of `revision`. Also returns what a person should know."""
-    shared, doubts = dict[int, float](), []
+    shared, users, doubts = dict[int, float](), dict[int, list[User]](), []
     for before in sorted({end.went_back_to(revision) for end in ends} - {0}):
         went_back = f"a later cluster went back to revision {before}"
         try:
-            shared[before] = replay.settled_at(before).machine.applied_index
+            branch = _Access.of(replay.settled_at(before))
         except DamagedArchive, NoSuchMoment:
             doubts.append(
                 f"{went_back}, and users and keys that it never had cannot be told from removed ones"
             )
         else:
+            shared[before], users[before] = branch.log_index, branch.users
             doubts.append(
                 f"{went_back}. Users and keys from after that stay, even if it added and removed them again"
             )
-    return [end._replace(shared_index=shared.get(end.went_back_to(revision), inf)) for end in ends], doubts
+    branches = [(end, end.went_back_to(revision)) for end in ends]
+    return [
+        end._replace(shared_index=shared.get(at, inf), shared_users=users.get(at)) for end, at in branches
+    ], doubts
 
 
 def _on_reaching(replay: Replay, revision: int) -> _Access | None:
@@ -214,8 +221,8 @@ def _remove_users(machine: StoreMachine, ends: list[_Access]) -> tuple[list[str]
     users, index = machine.users, machine.applied_index
     # A cluster that was restored from an earlier moment gives numbers again, so the name must agree, too.
     known = [(end.shared_index, {(user.name, user.number): user for user in end.users}) for end in ends]
-    removed, changed = [], []
-    for user in users.frozen():
+    original, removed, changed = users.frozen(), [], []
+    for user in original:
         if any(user.number <= shared and (user.name, user.number) not in had for shared, had in known):
             users.change(index, REMOVE_USER, user.name, [])
             removed.append(user.name)
@@ -227,6 +234,7 @@ def _remove_users(machine: StoreMachine, ends: list[_Access]) -> tuple[list[str]
                 removed.append(f"{user.name}/{key.label}")
         if any(user._replace(keys=()) != then._replace(keys=()) for _, then in later):
             changed.append(user.name)
+    take_back_access(users, index, original, [Later(end.users, end.shared_users) for end in ends])
     return removed, changed
 
 

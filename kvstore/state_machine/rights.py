@@ -7,7 +7,7 @@ nodes, and a change of any text here needs a new `fingerprint_version`.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from kvstore.base.codes import (
@@ -22,7 +22,7 @@ from kvstore.base.codes import (
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import below
 from kvstore.protocol.unpacking import error_result
-from kvstore.protocol.users import Right
+from kvstore.protocol.users import Right, User
 
 UNKNOWN: Final = error_result(PERMISSION_DENIED, "this user or key was removed")
 
@@ -140,6 +140,15 @@ class Rights:
             some.append(f"and {len(self.granted) - _MAX_RIGHTS} more")
         known = f"it may {', '.join(some)}" if some else "it has no rights"
         return error_result(PERMISSION_DENIED, f"{_readable(self.name)} may not {what}: {known}")
+
+
+def with_included(user: User, users: Mapping[str, User]) -> list[User]:
+    """Returns the user, and then all whose rights it has, directly or indirectly."""
+    found, names = [user], {user.name}
+    for each in found:
+        found += [users[name] for name in each.includes if name not in names]
+        names.update(each.includes)
+    return found
 
 
 def what_is_asked(right: Right) -> str:

@@ -39,7 +39,7 @@ def moment_options[Command: Callable[..., None]](command: Command) -> Command:
         click.option(
             "--keep-users",
             is_flag=True,
-            help="Of an archive: bring back users and keys that were removed later, and skip a later login.",
+            help="Of an archive: bring back all access that was taken away later, and skip a later login.",
         ),
         click.option(
             "--at",
@@ -137,9 +137,15 @@ def warn_of(moment: restore.Moment) -> None:
         names = ", ".join(moment.removed)
         warn(f"users and keys that were removed later stay removed: {names}. --keep-users brings them back")
     if moment.changed:
-        warn(f"these users got other rights or passwords later, so repeat that: {', '.join(moment.changed)}")
+        warn(
+            f"these users got other rights or passwords later: {', '.join(moment.changed)}. Revocations and "
+            "replaced passwords hold, unless you give --keep-users. Repeat the grants"
+        )
     if moment.added:
-        warn(f"these users and keys were added later, so add them again: {', '.join(moment.added)}")
+        warn(
+            f"these users and keys were added later, so add them again: {', '.join(moment.added)}. A key "
+            "file works again after `assent user key add NAME LABEL --public KEY`"
+        )
 
 
 @click.command("export")

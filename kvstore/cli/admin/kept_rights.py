@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from kvstore.base.codes import ADMINISTERS, NO_KEYS, WRITES
 from kvstore.protocol.rights_in_words import right_text
@@ -19,15 +19,6 @@ def without(user: User, rights: Sequence[Right], others: Sequence[str]) -> User:
             for each in own
         )
     return user._replace(rights=own, includes=tuple(name for name in user.includes if name not in others))
-
-
-def with_included(user: User, users: Mapping[str, User]) -> list[User]:
-    """Returns the user, and then all whose rights it has, directly or indirectly."""
-    found, names = [user], {user.name}
-    for each in found:
-        found += [users[name] for name in each.includes if name not in names]
-        names.update(each.includes)
-    return found
 
 
 def sources_of(right: Right, users: Sequence[User]) -> str:
