@@ -73,6 +73,8 @@ class Schedule:
                     if found in (None, exit_codes.USAGE):
                         raise
                     code = found or exit_codes.GENERAL
+                    if isinstance(self.folder, SnapshotFolder):
+                        self.folder.note_failure()
                     warn(exit_codes.message_of(error))
                     if not isinstance(error, TwoClusters):
                         pause_seconds = min(FIRST_RETRY_SECONDS << failures, every_seconds)

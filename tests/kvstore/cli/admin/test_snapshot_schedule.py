@@ -267,3 +267,15 @@ def test_a_folder_has_either_plain_or_encrypted_backups(tmp_path: Path, is_encry
     for file in (scheduled, tmp_path / "single"):
         assert run("inspect", file, "--encryption-key", own).exit_code == 0
         assert run("inspect", file, "--encryption-key", other).exit_code == exit_codes.USAGE
+
+
+def test_a_monitor_learns_that_none_was_ever_taken(tmp_path: Path, pauses: list[float]) -> None:
+    failing, told = Source(), tmp_path / LAST_GOOD_NAME
+    failing.nodes.fault = lambda *_: Unreachable(("tcp://a:1",))
+    run(str(tmp_path), source=failing)
+    assert told.read_text().endswith("_seconds 0\n") and told.stat().st_mtime == 0
+    assert run(str(tmp_path), "--once").exit_code == 0
+    good = told.read_text()
+    pauses.clear()
+    run(str(tmp_path), source=failing)
+    assert told.read_text() == good and not good.endswith("_seconds 0\n")
