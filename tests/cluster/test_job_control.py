@@ -118,3 +118,22 @@ def test_a_job_that_a_restore_has_paused_goes_on_with_its_next_due_time(endpoint
         assert Jobs(restored).get("report").running == []
         Jobs(restored).resume("report")
         assert schedule.claim() is None and Jobs(restored).get("report").next_due is not None
+
+
+def test_a_restore_repeats_only_the_due_times_of_jobs_that_may_be_repeated(endpoints, client, tmp_path):
+    plans = {"once": {}, "each-once": {"missed": "all"}, "again": {"died": "retry"}}
+    for name, plan in plans.items():
+        Schedule(client, name, 10**9, **plan).claim()
+        state = json.loads(client.get(f"/jobs/{name}/schedule").value)
+        client.put(f"/jobs/{name}/schedule", json.dumps(state | {"next_ms": 10**12}))  # long ago
+    Schedule(client, "often", 0.2).claim()
+    assert assent(endpoints, "snapshot", "save", tmp_path / "backup")[0] == 0
+    assert all(Schedule(client, name, 10**9, **plan).claim() for name, plan in plans.items())
+    new = ProcessCluster(tmp_path, 1)
+    place = "--name=n1", f"--data-dir={new.data_directory('n1')}", f"--cluster=n1={new.peer_endpoints['n1']}"
+    code, shown, _ = assent(endpoints, "snapshot", "restore", tmp_path / "backup", *place, "-w", "json")
+    assert code == 0
+    with new, Client(new.endpoints, timeout_seconds=WAIT_SECONDS) as restored:
+        ran = [name for name, plan in plans.items() if Schedule(restored, name, 10**9, **plan).claim()]
+        assert ran == ["again"] and json.loads(shown)["jobs_owed"] == ["/jobs/again"]
+        wait_for(Schedule(restored, "often", 0.2).claim)

@@ -72,9 +72,10 @@ def _held_still(state: JobState) -> JobState:
 
 def _is_owed(state: JobState, now_ms: int) -> bool:
     try:
+        state.drop_lost(now_ms)
         return state.take((), now_ms) is not None
     except ValueError:  # this machine does not know the job's zone
-        return not state.paused and state.next_ms <= now_ms
+        return not state.paused and state.next_ms <= now_ms and state.plan.died == "retry"
 
 
 def _say_all(text: str, names: list[str]) -> None:

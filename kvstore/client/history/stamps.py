@@ -32,6 +32,15 @@ def stamps_call(versions: Sequence[Version]) -> Call:
     return read_call(history.stamps_body(versions), partial(_decode, len(versions)))
 
 
+def stamp_and_restore_call(version: Version) -> Call:
+    """Gives the stamp, and the time at which the cluster was restored, in milliseconds, or 0."""
+
+    def decode(result: list[Any]) -> tuple[Stamp | None, int]:
+        return _decode(1, result)[0], fields([*result, 0], int, int, list, int)[3]
+
+    return read_call(history.stamps_body([version]), decode)
+
+
 def stamps_steps(versions: Sequence[Version]) -> Steps[list[Stamp | None]]:
     found: list[Stamp | None] = []
     while len(found) < len(versions):

@@ -154,6 +154,14 @@ class JobState:
         if self.next_ms <= now_ms:
             self._pass(now_ms)
 
+    def drop_lost(self, restored_ms: int) -> bool:
+        """Drops the due times before a restore, which the lost cluster may have run, unless the plan allows
+        a repeat. Returns whether there were any."""
+        is_lost = self.plan.died != "retry" and self.next_ms <= restored_ms
+        if is_lost:
+            self._pass(restored_ms)
+        return is_lost
+
     def is_busy(self) -> bool:
         """Whether a further run has to wait for the end of another."""
         return len(self.running) >= (MAX_RUNS if self.plan.overlap == "allow" else 1)

@@ -73,6 +73,11 @@ class Past:
         """Returns the result that refuses a time whose keys a restore has lost."""
         return _refusal(loss_of(self._history, time_ms)) if time_ms else None
 
+    def restore_times(self) -> list[int]:
+        """Returns when the cluster began to serve, if it was restored."""
+        gaps = self._history.gaps if self._history.descent.replaced else []
+        return [self.stamps.time_of(after) for _, after in gaps[-1:]]
+
     def keeper(self, key: bytes, range_end: bytes = b"") -> KeptPath | None:
         """Returns a kept path that contains the range, if it reaches back further than the store."""
         kept = self.kept.containing(key, range_end) if self.kept.paths else None
@@ -322,7 +327,7 @@ def stamps_of(past: Past, read: list[Any], _: Rights | None) -> bytes:
     stamps = [
         past.stamps.of(revision) if past.has_version(key, revision) else None for key, revision in asked
     ]
-    return _pack((OK, past.store.revision, stamps))
+    return _pack((OK, past.store.revision, stamps, *past.restore_times()))
 
 
 def kept_paths(past: Past, _: list[Any], rights: Rights | None) -> bytes:

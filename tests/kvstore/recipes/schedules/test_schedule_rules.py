@@ -184,7 +184,7 @@ def test_a_worker_whose_date_jumps_in_an_outage_pauses_and_asks_again_later(
     clock.error = 3600
     cluster.clock = clock.time
     with monkeypatch.context() as patch, pytest.raises(NoLeader):
-        patch.setattr(cluster_clock, "_stamp", Mock(side_effect=NoLeader("no leader")))
+        patch.setattr(cluster_clock.ClusterClock, "_stamp", Mock(side_effect=NoLeader("no leader")))
         schedule.claim()
     assert schedule.seconds_to_next() > 0
     assert run_all(schedule) == [3600]
