@@ -56,7 +56,7 @@ def test_who_deleted_a_kept_path_is_named_and_all_but_a_later_write_comes_back(t
         assent("other", "log", "/app", expect=exit_codes.REFUSED)
         assent("other", "undo", str(revision), "--yes", expect=exit_codes.REFUSED)
 
-        said = assent("deploy", "undo", str(revision), "--yes")
+        said = assent("deploy", "undo", str(revision), "--yes", expect=exit_codes.REFUSED)
         [left_out] = [line for line in said.splitlines() if line.startswith("  left out")]
         assert "/app/07" in left_out and "batch (key ci)" in left_out
         with client() as root:

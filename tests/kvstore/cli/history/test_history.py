@@ -677,3 +677,10 @@ def test_a_dump_brings_jobs_back_only_to_a_queue_without_keys(desk):
     mails.take().done()
     desk("import - --format json", data=dump)
     assert mails.length() == 1
+
+
+def test_an_undo_does_not_miss_a_key_that_the_change_put_with_the_same_value(desk):
+    for text in "{a: 1, b: 1}", "{a: 2, b: 1}":
+        desk("import - --format yaml --prefix ~", data=text)
+    desk(f"undo {desk.put('b', '7') - 1} -y --strict")
+    assert desk.values == {"a": b"1", "b": b"7"}
