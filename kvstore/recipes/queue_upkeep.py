@@ -13,12 +13,13 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.client.ops import kv
 from kvstore.client.ops.packing import pieces_of
+from kvstore.client.ops.paging import Pager
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, TooLarge
-from kvstore.protocol.recipes import CLAIM, IDLE_LEASES, QueueNames, death_of, is_job_id
+from kvstore.protocol.recipes import CLAIM, IDLE_LEASES, QueueNames, death_of, is_job_id, span
 from kvstore.recipes.job_search import Scope, Search
 from kvstore.recipes.queue_counts import count
 from kvstore.recipes.queue_keys import MAX_JOB_BYTES
@@ -71,7 +72,6 @@ class Retried:
     moved: int = 0
     left_count: int = 0
     left: dict[bytes, str] = field(default_factory=dict)
-    is_cut: bool = False  # it has stopped at its bound, and there may be further dead jobs
 
     def leave(self, job_id: bytes, reason: str) -> None:
         self.left_count += 1
@@ -139,20 +139,44 @@ def dead_jobs(name: bytes, after: bytes = b"") -> Steps[DeadPage]:
     return DeadPage(jobs, after, revision)
 
 
-def retry_all(name: bytes, *, until_revision: int = 0, most: int = 0) -> Steps[Retried]:
-    """Retries the jobs that were dead at a revision, or else at the start. With `most`, it stops near that.
+def count_dead(name: bytes) -> Steps[tuple[int, int, int]]:
+    """Returns how many dead jobs are free to be retried, how many are claimed, and as of which revision."""
+    graves, free, claimed, last = QueueNames(QueueNames(name).dead), 0, 0, b""
+    pager = Pager([span(graves.later), span(graves.jobs)], "linearizable", keys_only=True)
+    revision = 0
+    while (call := pager.next_call()) is not None:
+        page: RangeResult = yield call
+        pager.took(page)
+        revision = revision or page.revision
+        for item in page.items:
+            if _id_of(graves, item.key):
+                free, last = free + 1, item.key
+            elif item.key == last + CLAIM:
+                free, claimed = free - 1, claimed + 1
+    return free, claimed, revision
+
+
+def has_other_keys(name: bytes) -> Steps[bool]:
+    """Tells whether a queue has a key beside its dead jobs. If not, those may be a queue of their own."""
+    (first, end), (dead, after_dead) = span(name + b"/"), span(QueueNames(name).dead + b"/")
+    looks = (Operation.range(*each, limit=1, keys_only=True) for each in ((first, dead), (after_dead, end)))
+    found: list[Any] = (yield from commit((), tuple(looks))).results
+    return any(each.items for each in found)
+
+
+def retry_all(name: bytes, *, until_revision: int = 0, retried: Retried | None = None) -> Steps[Retried]:
+    """Retries the jobs that were dead at a revision, or else at the start. `retried` shows its progress.
 
     So a job that dies again at once is not retried forever. A job that another operator has moved meanwhile
     counts neither as moved nor as left.
     """
-    graves, retried, after = QueueNames(QueueNames(name).dead), Retried(), b""
+    graves, retried, after = QueueNames(QueueNames(name).dead), retried or Retried(), b""
     try:
         while True:
             records, after, revision = yield from _page(graves, after, keys_only=False)
             until_revision = until_revision or revision
             yield from _move(name, [it for it in records if it.create_revision <= until_revision], retried)
-            if not after or 0 < most <= retried.moved:
-                retried.is_cut = bool(after)
+            if not after:
                 return retried
     except AssentError as error:
         _note_progress(error, retried)

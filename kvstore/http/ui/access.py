@@ -26,6 +26,7 @@ from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.users import EVERYTHING
 from kvstore.http.ui.answers import FAILURES, Found, Refusal, as_json, failure, read_body, text_of
+from kvstore.http.ui.outcomes import Outcomes
 from kvstore.http.ui.own_rights import allows
 from kvstore.http.ui.request_protection import is_from_other_site
 from kvstore.http.ui.sessions import SESSION_SECONDS, Session, Sessions
@@ -70,6 +71,7 @@ class Access:
         self._rights: Sequence[Right] = () if user else [EVERYTHING]  # of that visitor, as last read
         self._csrf = secrets.token_urlsafe()  # the CSRF token of visitors that need no login
         self._sessions = Sessions(client, self._visitor_of)
+        self._outcomes = Outcomes()
         # The name is random, because browsers share cookies between the ports of a host, where several nodes
         # may run.
         self._cookie = f"{'__Host-' * policy.needs_https}assent-{secrets.token_hex(4)}"
@@ -84,6 +86,7 @@ class Access:
         if self._policy.has_login:
             routes.append(self._route("/api/login", "POST", self._log_in))
             routes.append(self._route("/api/logout", "POST", self._log_out))
+        routes.append(self._route("/api/action", "GET", self._look_at_action))
         routes += [self._route(path, "GET", partial(self._read, path)) for path in self._anybody.reads]
         return routes + [
             self._route(path, "POST", partial(self._act, path)) for path in self._anybody.actions
@@ -124,7 +127,18 @@ class Access:
         given = await read_body(request, BODY_BYTES)
         # Check the session again, since it may have ended while a slow body arrived.
         visitor, _ = await self._admit(request, only_reads=False)
-        return as_json(await visitor.actions[path](given))
+        if (action_id := request.headers.get("x-action-id")) is None:  # nobody could ask for the outcome
+            return as_json(await visitor.actions[path](given))
+        return await self._outcomes.perform(self._number(request), action_id, visitor.actions[path], given)
+
+    async def _look_at_action(self, request: Request) -> Response:
+        await self._admit(request, only_reads=True)
+        return await self._outcomes.look(self._number(request), request.query_params.get("id", ""))
+
+    def _number(self, request: Request) -> int:
+        """Returns the number of an admitted request's user, or 0 if there is no login."""
+        session = self._sessions.unconfirmed(self._token(request))
+        return session.user.number if session else 0
 
     async def _admit(self, request: Request, *, only_reads: bool) -> tuple[Visitor, str]:
         """Returns the visitor and its CSRF token. Raises Refusal if a login is needed."""

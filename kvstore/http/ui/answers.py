@@ -84,10 +84,14 @@ def failure(error: Exception) -> Response:
 
 
 class Given:
-    """The fields of a JSON object. Its methods raise ValueError."""
+    """The fields of a JSON object. Its methods raise ValueError.
+
+    A long action sets `progress`, which returns how many of its items are done, and how many there are.
+    """
 
     def __init__(self, fields: dict[str, Any]) -> None:
         self._fields = fields
+        self.progress: Callable[[], tuple[int, int]] = lambda: (0, 0)
 
     def has(self, name: str) -> bool:
         return self._fields.get(name) is not None

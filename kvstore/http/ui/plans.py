@@ -24,7 +24,7 @@ from kvstore.client import (
 from kvstore.client.history.methods import History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
-from kvstore.client.history_results import KeyChange, Skipped, lease_note, list_hint
+from kvstore.client.history_results import KeyChange, Skipped, Written, lease_note, list_hint
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.steps import Steps
 from kvstore.http.ui.answers import Action, Found, Given, Refusal, text_of
@@ -77,8 +77,17 @@ async def _apply(client: AsyncClient, given: Given, history: History[AsyncClient
     if _digest(plan) != digest:
         text = "keys have changed since this plan was made, so nothing was written"
         raise Refusal(409, "plan_changed", text, plan=_described(plan))
-    applied = await client.history.apply(plan, message=message or None)
-    return {"revisions": applied.revisions, "done": len(applied.done), **_skipped(applied.skipped)}
+    written = plan.written or Written()
+    given.progress = lambda: (len(written.keys), len(plan.changes))
+    applied = await client.history.apply(plan._replace(written=written), message=message or None)
+    return {
+        "action": given.get("action", str),
+        "revisions": applied.revisions,
+        "done": len(applied.done),
+        **_skipped(applied.skipped),
+        "unseen": applied.unseen,
+        "has_late_skips": len(applied.skipped) > len(plan.skipped),  # keys have changed while it was written
+    }
 
 
 async def _plan(client: AsyncClient, history: History[AsyncClient], given: Given) -> Plan:

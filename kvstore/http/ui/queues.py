@@ -21,7 +21,6 @@ from kvstore.recipes import queue_upkeep
 from kvstore.recipes.job_search import below
 
 MAX_QUEUES: Final = 200  # in one answer
-MAX_RETRIED: Final = 10_000  # by one request, which must end before its connection does
 
 
 class Queues:
@@ -36,7 +35,7 @@ class Queues:
         return [route("queues", self._list, needs_leader=True), route("queues/dead", self._dead)]
 
     def actions(self) -> dict[str, Action]:
-        return {"queues/retry": self._retry}
+        return {"queues/plan": self._plan, "queues/retry": self._retry}
 
     async def _read(self, path: bytes) -> tuple[list[queue_upkeep.QueueRow], list[gaps.Gap | None]]:
         lacking = []
@@ -64,24 +63,28 @@ class Queues:
         jobs = [job._asdict() | {"id": text_of(job.id)} for job in page.jobs]
         return {"jobs": jobs, "more_after": text_of(page.after), "revision": page.revision}
 
+    async def _plan(self, given: Given) -> Found:
+        """Says what a retry would move: the job `id`, or else all."""
+        name, run = _name(given.data("name")), self._client.lowlevel.run
+        free, claimed, revision = (1, 0, 0) if given.has("id") else await run(queue_upkeep.count_dead(name))
+        has_other_keys = await run(queue_upkeep.has_other_keys(name))
+        return {"count": free, "claimed": claimed, "revision": revision, "has_other_keys": has_other_keys}
+
     async def _retry(self, given: Given) -> Found:
-        """Retries the job `id`, or else all jobs that were dead at the `revision` that the user has seen."""
+        """Retries the job `id`, or else the `count` jobs that were dead at the `revision` of the plan."""
         name = _name(given.data("name"))
         if given.has("id"):
             steps = queue_upkeep.retry(name, [given.data("id")])
         else:
-            steps = queue_upkeep.retry_all(name, until_revision=given.get("revision", int), most=MAX_RETRIED)
+            so_far, total = queue_upkeep.Retried(), given.get("count", int, 0)
+            given.progress = lambda: (so_far.moved, total)
+            steps = queue_upkeep.retry_all(name, until_revision=given.get("revision", int), retried=so_far)
         try:
             retried = await self._client.lowlevel.run(steps)
         finally:
             self._readings.forget()
         left = [[text_of(job_id), why] for job_id, why in retried.left.items()]
-        return {
-            "moved": retried.moved,
-            "left": left,
-            "left_count": retried.left_count,
-            "is_cut": retried.is_cut,
-        }
+        return {"moved": retried.moved, "left": left, "left_count": retried.left_count}
 
 
 def _name(given: bytes) -> bytes:

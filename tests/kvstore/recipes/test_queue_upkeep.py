@@ -17,6 +17,7 @@ from kvstore.recipes.queue_upkeep import (
     IN_QUEUE,
     NOT_DEAD,
     TOO_LARGE,
+    count_dead,
     dead_jobs,
     list_queues,
     retry,
@@ -100,8 +101,8 @@ def test_dead_jobs_come_in_pages_and_a_retry_leaves_only_the_jobs_with_fresh_att
         jobs, after, _ = client.lowlevel.run(dead_jobs(b"/q", after))
         found += jobs
     assert found == [(job_id, 1, f"no {value}", False) for job_id, value in zip(ids, "abcde", strict=True)]
-    first = client.lowlevel.run(retry_all(b"/q", most=1))
-    assert (first.moved, first.is_cut, client.lowlevel.run(retry_all(b"/q")).moved) == (1, True, 4)
+    assert client.lowlevel.run(count_dead(b"/q"))[:2] == (5, 0)
+    assert client.lowlevel.run(retry_all(b"/q")).moved == 5
     assert keys(client) == [b"/q/jobs/" + each for each in ids]
     with Queue(client, "/q", max_attempts=1).take() as job:
         assert (job.value, job.attempt) == (b"a", 1)

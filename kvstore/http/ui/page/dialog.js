@@ -4,7 +4,9 @@
  * session ends, the dialog is hidden until the same user logs in again. It is never stored in the browser. */
 
 import { button, make, update } from "./elements.js";
-import { refusal } from "./notices.js";
+import { count } from "./format.js";
+import { refusal, sentence } from "./notices.js";
+import { whenActionBegins } from "./outcome.js";
 import { onSession, session } from "./session.js";
 
 const result = document.querySelector("#result");
@@ -16,7 +18,9 @@ export class Dialog {
   #element = make("dialog", { "aria-labelledby": "dialog-title" });
   #opener = document.activeElement;
   #trouble = make("div", {});
+  #progress = make("div", { class: "progress", role: "status" });
   #isBusy = false;
+  #isChanging = false; // a change is on its way, and its result must be seen
   #mayBeSaved = false; // a change was sent, and its outcome is unknown
 
   /** `hasWork` tells whether closing would lose what somebody typed. */
@@ -57,6 +61,7 @@ export class Dialog {
       content,
       make("footer", {},
         this.#trouble,
+        this.#progress,
         make("div", { class: "actions" },
           action && make("button", { class: isRisky ? "main risky" : "main", onclick: once }, action),
           others.filter(Boolean).map(([label, other]) => button(label, () => this.attempt(other))),
@@ -96,8 +101,15 @@ export class Dialog {
     this.#element.ariaBusy = null;
   }
 
+  /** Takes a state of whenActionBegins(). No button can stop a change, so none is shown meanwhile. */
+  showAction(state) {
+    this.#isChanging = Boolean(state?.isChange);
+    this.#progress.classList.toggle("changing", this.#isChanging);
+    update(this.#progress, state?.progress && progressView(state));
+  }
+
   #cancel() {
-    if (this.#isBusy) return; // a change may be on its way, and its result must be seen
+    if (this.#isChanging) return;
     if (!this.hasWork()) {
       this.close();
       return;
@@ -140,6 +152,15 @@ export class Dialog {
   }
 }
 
+function progressView({ isChange, progress: [done, total], error, giveUp }) {
+  const words = total ? `${count(done)} of ${count(total)} are done.` : "Working …";
+  return [
+    make("progress", { max: total || null, value: total ? done : null, "aria-label": "Progress" }),
+    make("p", {}, words, isChange && " The server goes on, even if you leave this page."),
+    error && make("div", { class: "refusal actions" }, `${sentence(error)} This page keeps asking.`, button("Stop waiting", giveUp)),
+  ];
+}
+
 /** Asks before `run` is called. `done` is what to say afterwards. */
 export function confirmFirst({ run, done, ...step }) {
   const dialog = new Dialog();
@@ -166,6 +187,7 @@ export function messageField(placeholder = "Why? The history keeps this.") {
   return [make("label", { class: "field" }, "Message", input), input];
 }
 
+whenActionBegins(() => current?.showAction.bind(current) ?? (() => {}));
 onSession((former) => {
   if (former.user === session.user) return;
   tell();

@@ -8,6 +8,7 @@
 import { tell } from "./dialog.js";
 import { button, make, update } from "./elements.js";
 import { refusal } from "./notices.js";
+import { unfinished } from "./outcome.js";
 import { follow, otherPages } from "./overview.js";
 import { followSession, homePath, logOut, may, onSession, session } from "./session.js";
 import { addressOf, nameText, searchAddress } from "./text.js";
@@ -48,6 +49,7 @@ const state = document.querySelector("#state");
 let shown = { name: "", module: null, element: null };
 let endedUser = ""; // whose session has ended without a logout
 let isLeaving = false; // a logout is on its way
+let hasResumed = false; // the page has looked for a change that began before it was loaded
 
 const needsLogin = () => session.has_login && !session.user;
 
@@ -95,6 +97,9 @@ function takeSession(former) {
     shown.name = "";
   }
   go();
+  const change = !hasResumed && session.shows_store && unfinished(session.user);
+  hasResumed ||= session.shows_store;
+  if (change) import("./reloaded.js").then(({ resume }) => resume(change));
 }
 
 async function go() {

@@ -11,18 +11,21 @@ import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
 
 const MAX_OPEN = 3; // a plan with more keys shows each difference on demand
-const PLAN_MS = 600_000; // the largest plans take minutes
 const VERBS = { deleted: "delete", changed: "change", created: "create" }; // in the order of the totals
 
+const WORDS = { delete: ["Delete", "Deleted"], undo: ["Undo", "Undid"], revert: ["Revert", "Reverted"] }; // by action
+const NAMED = 3; // of the keys that are left out, in the totals and the result
+
+const some = (action, number) => (action === "undo" ? keys(number).replace("key", "change") : keys(number));
 const sum = (counts = {}) => Object.values(counts).reduce((all, each) => all + each, 0);
 const leftOut = ({ skipped, more_skipped: more }) => skipped.length + sum(more);
 
 export function deletePath(path) {
-  propose({ action: "delete", path }, ["Delete the path ", keyText(path)], "Delete", "Deleted");
+  propose({ action: "delete", path }, ["Delete the path ", keyText(path)]);
 }
 
 export function undoButton(revision) {
-  const undo = () => propose({ action: "undo", revision }, `Undo revision ${revision}`, "Undo", "Undid");
+  const undo = () => propose({ action: "undo", revision }, `Undo revision ${revision}`);
   return button("Undo", undo, { "aria-label": `Undo revision ${revision}` });
 }
 
@@ -32,14 +35,13 @@ export function revertButton(label, path, to, match) {
   const moment = isRevision ? `revision ${to}` : atText(to);
   const what = { action: "revert", path, to: isRevision ? Number(to) : to, match };
   const title = [match === "key" ? "Revert the key " : "Revert the path ", keyText(path), ` to ${moment}`];
-  return button(label, () => propose(what, title, "Revert", "Reverted"), { "aria-label": `${label}: ${moment}` });
+  return button(label, () => propose(what, title), { "aria-label": `${label}: ${moment}` });
 }
 
-function propose(what, title, verb, done) {
+function propose(what, title) {
   const dialog = new Dialog();
   const [messageLabel, message] = messageField();
-  const some = (number) => (what.action === "undo" ? keys(number).replace("key", "change") : keys(number));
-  const read = async (asked) => show(asked, await consult("api/plan", asked, PLAN_MS), false);
+  const read = async (asked) => show(asked, await consult("api/plan", asked), false);
   let hasBegun = false; // an attempt has failed, perhaps after some of its revisions
 
   function show(asked, plan, isRenewed) {
@@ -65,7 +67,7 @@ function propose(what, title, verb, done) {
         planView(plan),
         canApply && messageLabel,
       ],
-      action: canApply && `${verb} ${some(sum(plan.counts))}`,
+      action: canApply && `${WORDS[what.action][0]} ${some(what.action, sum(plan.counts))}`,
       isRisky: plan.counts.deleted > 0,
       run: () => apply(asked, plan),
       others: [
@@ -79,28 +81,42 @@ function propose(what, title, verb, done) {
     const { digest } = plan;
     let applied;
     try {
-      applied = await send("api/plan/apply", { ...asked, digest, ...(message.value && { message: message.value }) }, PLAN_MS);
+      applied = await send("api/plan/apply", { ...asked, digest, ...(message.value && { message: message.value }) });
     } catch (error) {
       hasBegun ||= error.reason !== "plan_changed" && error.reason !== "login";
       if (error.reason !== "plan_changed") throw error;
       show(asked, error.answer.plan, true);
       return;
     }
-    const { revisions } = applied;
-    const place = ["", ` in revision ${revisions[0]}`][revisions.length] ?? ` in ${revisions.length} revisions`;
-    const words = `${done} ${some(applied.done)}${place}.`;
-    dialog.finish(words, revisions.length > 0 && undoButton(revisions[0]));
-    // Somebody has changed keys while the plan was carried out.
-    if (leftOut(applied) > leftOut(plan)) new Dialog().step({ title, content: [make("p", {}, words), skippedView(applied)] });
+    tellApplied(dialog, title, applied);
   }
 
   dialog.load(title, () => read(what));
 }
 
-function totalsView({ counts, lease_notes: leaseNotes }) {
+export function tellApplied(dialog, title, applied) {
+  const { action, done, revisions } = applied;
+  const place = ["", ` in revision ${revisions[0]}`][revisions.length] ?? ` in ${revisions.length} revisions`;
+  const words = () => make("span", {}, `${WORDS[action][1]} ${some(action, done)}${place}.`, leftOutWords(applied));
+  dialog.finish(words(), revisions.length > 0 && undoButton(revisions[0]));
+  if (applied.has_late_skips) new Dialog().step({ title, content: [make("p", {}, words()), skippedView(applied)] });
+}
+
+/** Of a plan or a result. Null if it leaves nothing out. */
+function leftOutWords(plan) {
+  const total = leftOut(plan) + plan.unseen;
+  const named = plan.skipped.slice(0, NAMED).map(({ key, reason }, at) => [at ? ", " : ": ", keyText(key), ` (${reason})`]);
+  const rest = named.length > 0 && total > named.length && ` and ${count(total - named.length)} more`;
+  return total ? [` Left out ${total === 1 ? "is" : "are"} ${keys(total)}`, named, rest, "."] : null;
+}
+
+function totalsView(plan) {
+  const { counts, lease_notes: leaseNotes } = plan;
   const totals = Object.keys(VERBS).filter((kind) => counts[kind]).map((kind) => `${VERBS[kind]} ${keys(counts[kind])}`);
+  const left = leftOutWords(plan);
+  const none = left ? "The plan changes nothing." : "There is nothing to change.";
   return make("div", { class: "totals" },
-    make("p", {}, totals.length ? `The plan: ${totals.join(", ")}.` : "There is nothing to change."),
+    make("p", {}, totals.length ? `The plan: ${totals.join(", ")}.` : none, left),
     Object.entries(leaseNotes).map(([note, number]) =>
       make("p", {}, number === 1 ? `1 key ${note}.` : `Each of ${keys(number)} ${note}.`)));
 }

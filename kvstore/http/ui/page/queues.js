@@ -6,7 +6,7 @@ import { button, make, table } from "./elements.js";
 import { count, duration } from "./format.js";
 import { nothing } from "./notices.js";
 import { part, pathLinks } from "./part.js";
-import { may, send } from "./session.js";
+import { consult, may, send } from "./session.js";
 import { addressOf, keyText, nameText, query, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
@@ -53,30 +53,42 @@ function deadJobs(name, after, answer) {
       [nameText(id), isClaimed && make("span", { class: "message" }, "claimed by a worker")],
       attempts ? count(attempts) : "–",
       error ? make("bdi", { class: "value" }, valueText(error)) : "–",
-      ...(mayRetry ? [!isClaimed && retryButton("Retry", { name, id }, ["The job ", nameText(id), " goes"])] : []),
+      ...(mayRetry ? [!isClaimed && retryButton("Retry", { name, id })] : []),
     ],
   });
   return [
-    mayRetry && make("p", { class: "bar" },
-      retryButton("Retry all", { name, revision: answer.revision }, "Each job that is dead now, also on other pages, goes")),
+    mayRetry && make("p", { class: "bar" }, retryButton("Retry all", { name })),
     table("Dead jobs", mayRetry ? [...DEAD_COLUMNS, ["Action"]] : DEAD_COLUMNS, answer.jobs.map(row)),
     answer.more_after && make("p", {}, make("a", { href: addressOf(name, { dead: 1, after: answer.more_after }, "queues") }, "Show the next")),
   ];
 }
 
-function retryButton(label, body, subject) {
-  const title = [`${label}: `, keyText(body.name)];
-  function confirm() {
-    const dialog = new Dialog();
-    async function run() {
-      const { moved, left, left_count: leftCount, is_cut: isCut } = await send("api/queues/retry", body);
-      const words = `Retried ${jobs(moved)}.${isCut ? " That is the most at once: retry again for the others." : ""}`;
-      dialog.finish(words);
-      if (!leftCount) return;
-      const reasons = left.map(([id, why]) => make("li", {}, nameText(id), ` ${why}`));
-      new Dialog().step({ title, content: [make("p", {}, `${words} Not retried: ${jobs(leftCount)}.`), make("ul", { class: "names" }, reasons)] });
-    }
-    dialog.step({ title, content: make("p", {}, subject, " back into the queue, with fresh attempts."), action: label, run });
+/** Without an `id`, it is for all dead jobs. */
+function retryButton(label, { name, id }) {
+  const title = [`${label}: `, keyText(name)];
+  async function show(dialog) {
+    const { count: total, claimed, revision, has_other_keys: hasOthers } = await consult("api/queues/plan", { name, id });
+    const subject = id ? ["The job ", nameText(id), " goes"] : `${jobs(total)} ${total === 1 ? "goes" : "go"}`;
+    const content = [
+      make("p", { class: "totals" }, subject, " back into the queue, with fresh attempts.",
+        claimed > 0 && ` Left out: ${jobs(claimed)} that a worker has claimed.`),
+      !hasOthers && make("p", { class: "refusal" },
+        keyText(name), " has no other key: no job, and no waiting worker. If ", keyText(`${name}/dead`),
+        " is a queue of its own, this moves its jobs to where no worker takes them."),
+    ];
+    const run = async () => tellRetried(dialog, title, await send("api/queues/retry", { name, id, revision, count: total }));
+    dialog.step({ title, content, action: total > 0 && (id ? label : `Retry ${jobs(total)}`), run });
   }
-  return button(label, confirm);
+  return button(label, () => {
+    const dialog = new Dialog();
+    dialog.load(title, () => show(dialog));
+  });
+}
+
+export function tellRetried(dialog, title, { moved, left, left_count: leftCount }) {
+  const words = `Retried ${jobs(moved)}.${leftCount ? ` Not retried: ${jobs(leftCount)}.` : ""}`;
+  dialog.finish(words);
+  if (!leftCount) return;
+  const reasons = left.map(([id, why]) => make("li", {}, nameText(id), ` ${why}`));
+  new Dialog().step({ title, content: [make("p", {}, words), make("ul", { class: "names" }, reasons)] });
 }

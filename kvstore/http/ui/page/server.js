@@ -20,31 +20,30 @@ export function whenLoginIsAsked(listener) {
 /** Returns what `api/…` answers. Throws an Error that says in words why there is no answer.
  *
  * If the server refuses, the Error has its `answer`, and the code of its `reason`. */
-export function ask(path) {
-  return request(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+export function ask(path, timeoutMs = TIMEOUT_MS) {
+  return request(path, { signal: AbortSignal.timeout(timeoutMs) });
 }
 
 /** Like ask(), for a request with a body. `token` proves that it comes from this page. */
-export function post(path, body, token, timeoutMs = POST_MS) {
-  const headers = { "content-type": "application/json", ...(token && { "x-csrf-token": token }) };
-  return request(path, { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) });
+export function post(path, body, token, actionId) {
+  const headers = {
+    "content-type": "application/json", ...(token && { "x-csrf-token": token }), ...(actionId && { "x-action-id": actionId }),
+  };
+  return request(path, { method: "POST", headers, body: JSON.stringify(body), signal: AbortSignal.timeout(POST_MS) });
 }
 
-/** Like post(), for a change. The Error has `mayBeMade` if nobody knows the outcome.
- *
- * A browser does not tell whether a failed request has left it. So a change is not sent while the server seems away. */
-export async function postChange(path, body, token, timeoutMs) {
-  if (isSilent || !navigator.onLine) {
-    await ask("api/session").catch((error) => {
-      if (!error.answer) throw new Error(`${error.message}, so nothing was sent`);
-    });
-  }
-  try {
-    return await post(path, body, token, timeoutMs);
-  } catch (error) {
-    if (!error.isSilence) throw Object.assign(error, { mayBeMade: Boolean(error.answer?.may_be_made) });
-    throw Object.assign(new Error(`${error.message}. The change may have been made: look again`), { mayBeMade: true });
-  }
+/** Throws an Error if the server seemed away, and still is. */
+export async function requireServer() {
+  if (!isSilent && navigator.onLine) return;
+  await ask("api/session").catch((error) => {
+    if (!error.answer) throw new Error(`${error.message}, so nothing was sent`);
+  });
+}
+
+/** The Error for an answer with a bad status. */
+export function refusalOf(answer, status) {
+  const plain = status === 413 ? TOO_LARGE : `the server of this page answers with status ${status}`;
+  return Object.assign(new Error(answer?.error ?? plain), { reason: answer?.reason, answer });
 }
 
 function silence(message) {
@@ -66,9 +65,7 @@ async function request(path, options) {
   isSilent = false;
   if (response.ok) return answer;
   if (answer?.reason === "login") await onLoginAsked();
-  const plain = response.status === 413 ? TOO_LARGE : `the server of this page answers with status ${response.status}`;
-  const error = new Error(answer?.error ?? plain);
-  throw Object.assign(error, { reason: answer?.reason, answer });
+  throw refusalOf(answer, response.status);
 }
 
 /** Asks again and again. Returns {now, stop}: functions that ask at once, and that end it.

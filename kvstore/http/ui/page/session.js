@@ -1,7 +1,8 @@
 /* Who uses the page, and what this user may do. The cluster judges each request: the rights here only choose
  * which links and buttons are shown. */
 
-import { ask, post, postChange, whenLoginIsAsked } from "./server.js";
+import { perform } from "./outcome.js";
+import { ask, post, whenLoginIsAsked } from "./server.js";
 
 const PERIOD_MS = 5000;
 const listeners = new Set();
@@ -47,21 +48,21 @@ export async function logOut() {
 }
 
 /** Sends a change of the store. */
-export const send = (...request) => asUser(postChange, ...request);
+export const send = (path, body) => asUser(path, body, true);
 
 /** Posts what changes nothing in the store, such as the question for a plan. */
-export const consult = (...request) => asUser(post, ...request);
+export const consult = (path, body) => asUser(path, body, false);
 
 /** Posts in the name of the user, who may have logged in again in another tab. */
-async function asUser(poster, path, body, timeoutMs) {
-  const { user, csrf } = session;
+async function asUser(path, body, isChange) {
+  const { user } = session;
   try {
-    return await poster(path, body, csrf, timeoutMs);
+    return await perform(path, body, session, isChange);
   } catch (error) {
     if (error.reason !== "csrf") throw error;
     await refresh();
     if (session.user !== user) throw error;
-    return poster(path, body, session.csrf, timeoutMs);
+    return perform(path, body, session, isChange);
   }
 }
 
