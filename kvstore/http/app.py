@@ -114,6 +114,7 @@ class App:
                 self.observer.timeline,
                 self.observer.rates.seconds,
                 time.time(),
+                watched_since=self.observer.watched_since,
                 span_seconds=int(asked) if asked.isdecimal() and len(asked) < 9 else None,
                 shows_store=not standing.hint,
                 store_hint=standing.hint,

@@ -54,6 +54,14 @@ def count(queue: QueueNames, *, now_ms: int = 0, leaps: bool = False) -> Steps[Q
             return (yield from _Count(queue, now_ms, leaps).run())
 
 
+def count_with_workers(queue: QueueNames, now_ms: int) -> Steps[tuple[QueueCounts, int]]:
+    """Like count(). Also counts the workers, which are the leases that hold a job or wait for one."""
+    while True:
+        with suppress(Compacted):
+            counting = _Count(queue, now_ms, leaps=False)
+            return (yield from counting.run(queue.takers)), len(counting.workers)
+
+
 def end_of_priority(queue: QueueNames, job: bytes) -> bytes:
     """Returns the key that follows all jobs with this one's priority. A dot sorts right after a dash."""
     return queue.jobs + queue.id_of(job)[:3] + b"."
@@ -70,10 +78,11 @@ class _Count:
         self._last: KeyValue | None = None  # a job that is not counted yet, because its claim may follow
         self._oldest: KeyValue | None = None  # of the free jobs in `jobs/`
         self._due_ms = now_ms  # the earliest time of a delayed job
+        self.workers: set[int] = set()  # their leases
 
-    def run(self) -> Steps[QueueCounts]:
+    def run(self, *further_folders: bytes) -> Steps[QueueCounts]:
         # A dead job may fail again, and wait.
-        folders = self._queue.jobs, self._queue.later, self._graves.jobs, self._graves.later
+        folders = self._queue.jobs, self._queue.later, self._graves.jobs, self._graves.later, *further_folders
         reads = tuple(Operation.prefix(folder, count_only=True) for folder in folders)
         sizes: Any = yield from commit((), reads)
         for folder, size in zip(folders, sizes.results, strict=True):
@@ -112,6 +121,9 @@ class _Count:
         key = record.key
         if self._last is not None and key == self._last.key + CLAIM:  # a claim may outlive its job
             self._taken, self._last = self._taken + 1, None
+            self.workers.add(record.lease)
+        elif record.lease and key == self._queue.place(record.lease):
+            self.workers.add(record.lease)
         elif self._queue.is_job(key):
             self._settle()
             self._last = record

@@ -57,10 +57,23 @@ class DeadJob(NamedTuple):
     is_claimed: bool
 
 
-class DeadPage(NamedTuple):
+class Grave(NamedTuple):
+    """The keys of a dead job: its own without the value, and its note."""
+
+    id: bytes
+    job: KeyValue
+    note: KeyValue | None
+    is_claimed: bool
+
+    @property
+    def summary(self) -> DeadJob:
+        return DeadJob(self.id, *death_of(self.note.value if self.note else b""), self.is_claimed)
+
+
+class DeadPage[Job](NamedTuple):
     """Some dead jobs, read at `revision`. The next page begins `after` this key; empty: none does."""
 
-    jobs: list[DeadJob]
+    jobs: list[Job]
     after: bytes
     revision: int
 
@@ -122,8 +135,14 @@ def _page(graves: QueueNames, after: bytes, *, keys_only: bool) -> Steps[tuple[l
     return [item for item in page.items if _id_of(graves, item.key)], after, page.revision
 
 
-def dead_jobs(name: bytes, after: bytes = b"") -> Steps[DeadPage]:
+def dead_jobs(name: bytes, after: bytes = b"") -> Steps[DeadPage[DeadJob]]:
     """Returns the dead jobs that follow the key `after`. A page is empty only at the end."""
+    graves, after, revision = yield from graves_of(name, after)
+    return DeadPage([each.summary for each in graves], after, revision)
+
+
+def graves_of(name: bytes, after: bytes) -> Steps[DeadPage[Grave]]:
+    """Like dead_jobs(), with the keys of each job."""
     graves = QueueNames(QueueNames(name).dead)
     records, after, revision = yield from _page(graves, after, keys_only=True)
     while after and len(records) < PAGE_JOBS // 2:
@@ -134,8 +153,8 @@ def dead_jobs(name: bytes, after: bytes = b"") -> Steps[DeadPage]:
         ids = [_id_of(graves, each.key) for each in some]
         keys = (key for each in ids for key in (graves.why + each, graves.jobs + each + CLAIM))
         found: list[Any] = (yield transaction_call(Tree((), tuple(map(Operation.get, keys))))).results
-        for job_id, note, claim in zip(ids, found[::2], found[1::2], strict=True):
-            jobs.append(DeadJob(job_id, *death_of(note.value if note else b""), claim is not None))
+        for job_id, job, note, claim in zip(ids, some, found[::2], found[1::2], strict=True):
+            jobs.append(Grave(job_id, job, note, claim is not None))
     return DeadPage(jobs, after, revision)
 
 

@@ -313,6 +313,7 @@ TABLE = {
             "kvstore.protocol.channels",
             "kvstore.protocol.clients",
             "kvstore.protocol.metric_names",
+            "kvstore.protocol.recipes",
             "kvstore.protocol.rights_in_words",
             "kvstore.protocol.users",
             "kvstore.client",

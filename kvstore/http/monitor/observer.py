@@ -66,6 +66,10 @@ class Observer:
             return []
         return list(self._seen.values()) or [SeenNode("", endpoint) for endpoint in self._endpoints]
 
+    @property
+    def watched_since(self) -> float | None:
+        return self.timeline.watched_since
+
     async def run(self) -> None:
         """Polls the nodes periodically, until it is cancelled.
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 SILENT_SECONDS: Final = 2.5  # a node that has not answered for this long counts as silent
 NOTICE_SECONDS: Final = 10.0  # the other nodes may need this long to notice it
 RETURN_SECONDS: Final = 3.0  # and this long to notice that it is back, or who leads
+POLL_SECONDS: Final = 0.5  # answers that are further apart than this are from different polls
 
 
 _UNKNOWN: Final = Remedy("warning", "", "To see what to do:", "assent doctor")  # an alarm of a later release
@@ -132,7 +133,10 @@ def _seen(
         for node in nodes
         if node.name in heard and heard[node.name].leader and node.name not in returned
     }
+    is_in_doubt = _is_in_doubt([node for node in nodes if node.name in heard])
     for finding in findings(heard.values(), hears):
+        if finding.name in CUT and is_in_doubt:
+            continue
         # Some end by themselves within seconds after an election or a replacement: their alarms come later.
         is_early = finding.name == "refused" and finding.subject not in waiting
         if finding.name == "waiting" and heard[finding.subject].has_seeds:
@@ -150,6 +154,15 @@ def _seen(
             is_reached &= now - node.answered_at > NOTICE_SECONDS
             name = "unreachable" if is_reached else "member_silent"
             yield name, node.name or node.endpoint, "", node.answered_at
+
+
+def _is_in_doubt(heard: Sequence[SeenNode]) -> bool:
+    """Tells whether a node owes an answer. If it has stopped, its last answer blames the others."""
+    newest = max(node.answered_at for node in heard)
+    return any(
+        node.answer_seconds is None or newest - node.answered_at > POLL_SECONDS + 2 * node.answer_seconds
+        for node in heard
+    )
 
 
 def _alarms(nodes: Sequence[SeenNode], now: float) -> Iterator[tuple[str, str, str, float]]:

@@ -21,6 +21,7 @@ class Timeline:
         self._ended: deque[Happening] = deque(maxlen=MAX_ENDED)  # in the order of their ends
         self._voters: set[str] = set()
         self._turns: dict[str, float] = {}  # of each node's loop, since its process started
+        self.watched_since: float | None = None  # what lasted then may have begun earlier
 
     def __iter__(self) -> Iterator[Happening]:
         yield from self._ended
@@ -28,6 +29,7 @@ class Timeline:
 
     def note(self, present: Iterable[Happening], now: float) -> None:
         """Records the current happenings. Any that is no longer among them has ended."""
+        self.watched_since = self.watched_since or now
         found = {_identity(each): each for each in present}
         for key in [key for key in self._lasting if key not in found]:
             self._ended.append(self._lasting.pop(key)._replace(ended_at=now))

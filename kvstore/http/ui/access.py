@@ -26,6 +26,7 @@ from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.ops.kv import key_prefix
 from kvstore.client.ops.users import EVERYTHING
 from kvstore.http.ui.answers import FAILURES, Found, Refusal, as_json, failure, read_body, text_of
+from kvstore.http.ui.lease_listing import Digests
 from kvstore.http.ui.outcomes import Outcomes
 from kvstore.http.ui.own_rights import allows
 from kvstore.http.ui.request_protection import is_from_other_site
@@ -66,8 +67,9 @@ class Access:
         self._observer = observer
         self._user = user
         self._policy = policy
+        self._digests = Digests(client)
         # The visitor for a server without a login. With a login, only the URL paths of its handlers are used.
-        self._anybody = Visitor(client, observer, user)
+        self._anybody = Visitor(client, observer, self._digests, user)
         self._rights: Sequence[Right] = () if user else [EVERYTHING]  # of that visitor, as last read
         self._csrf = secrets.token_urlsafe()  # the CSRF token of visitors that need no login
         self._sessions = Sessions(client, self._visitor_of)
@@ -77,7 +79,9 @@ class Access:
         self._cookie = f"{'__Host-' * policy.needs_https}assent-{secrets.token_hex(4)}"
 
     def _visitor_of(self, user: User, rights: list[Right]) -> Visitor:
-        return Visitor(ActingClient(self._client, user.number), self._observer, user.name, rights)
+        return Visitor(
+            ActingClient(self._client, user.number), self._observer, self._digests, user.name, rights
+        )
 
     def routes(self) -> list[Route]:
         routes = [self._route("/api/session", "GET", self._session)]

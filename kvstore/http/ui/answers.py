@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 from starlette.requests import ClientDisconnect, Request
@@ -27,6 +29,7 @@ from kvstore.recipes import NoSuchJob
 
 type Found = dict[str, Any]
 
+_DENIAL: Final = re.compile(r"(.*? may not (?:read|write)) .*(: it (?:may|has no) .*)", re.DOTALL)
 _KINDS: Final = {str: "text", int: "a whole number from 0 on", bool: "true or false"}
 
 
@@ -60,6 +63,18 @@ def in_words(error: Exception) -> str:
             f"that revision is no longer in the history: the oldest revision left is {error.compact_revision}"
         )
     return str(error)
+
+
+@contextmanager
+def refused_as(kind: str, name: bytes) -> Iterator[None]:
+    """Lets a refusal name the queue or job that the user knows, and not one of its inner keys."""
+    try:
+        yield
+    except PermissionDenied as error:
+        if not (parts := _DENIAL.fullmatch(str(error))):
+            raise
+        text = "; ".join([f"{parts[1]} {kind} {text_of(name)}{parts[2]}", *getattr(error, "__notes__", ())])
+        raise Refusal(403, "denied", text) from None
 
 
 def failure(error: Exception) -> Response:

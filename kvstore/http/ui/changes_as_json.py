@@ -5,6 +5,7 @@ May know: the client, and how a request asks. Keys are text, as in `store_as_jso
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -34,6 +35,8 @@ PAGE_KEYS: Final = 10_000  # after so many changes, a page ends with the next wh
 SLOW_PAGE_KEYS: Final = 1000  # the same for compacted revisions: fewer than a node sends at once
 SHOWN_KEYS: Final = 20  # of one revision
 WIDE_KEYS: Final = 4096  # a path with more is slow to search for its compacted revisions
+_SHOWN_CLIENT: Final = re.compile(r"""(['"])(.{1,256})\1 \(unverified\)""")  # as in Stamp.author
+_SHOWN_KEY: Final = re.compile(r"(.{1,256}) \(key (.{1,256})\)")
 
 
 def changes_routes(client: AsyncClient, *, user: str = "", rights: Sequence[Right] = ()) -> list[Route]:
@@ -47,15 +50,33 @@ async def _changes(client: AsyncClient, rights: OwnRights, asked: Question, read
     its revisions. `go_on_at` is the `until` of the next page, or 0 at the end. Every change after revision
     `floor` is known.
     """
-    path, only_deleted, hides = tree_path(asked.key("path")), asked.number("deleted"), asked.number("hide")
-    reader, author = PastReader(client, reading), asked.key("user").decode(errors="replace")
-    routine, until = Routine(reader), asked.number("until")
+    path, reader = tree_path(asked.key("path")), PastReader(client, reading)
     try:
         wide_floor = await _floor_if_wide(reader, path)
     except PermissionDenied as error:
         if path or not (places := await rights.places(reading)):
             raise
         return {"entries": [], "go_on_at": 0, "places": places, "refusal": str(error)}
+    for author in _names_for(asked.key("user").decode(errors="replace")):
+        found = await _page(reader, asked, author, wide_floor)
+        if found["entries"] or found["hidden"]:
+            break
+    return found
+
+
+def _names_for(typed: str) -> list[str]:
+    """Returns the names to try for an author. A node knows only exact ones, not the table's words."""
+    if client := _SHOWN_CLIENT.search(typed):
+        return [client[2]]
+    name = typed.removeprefix("lease revoked, ")
+    if with_key := _SHOWN_KEY.fullmatch(name):
+        return [f"{with_key[1]}/{with_key[2]}"]
+    return [*dict.fromkeys((name, name.lower(), name.capitalize()))]
+
+
+async def _page(reader: PastReader, asked: Question, author: str, wide_floor: int) -> Found:
+    path, only_deleted, hides = tree_path(asked.key("path")), asked.number("deleted"), asked.number("hide")
+    routine, until = Routine(reader), asked.number("until")
     # For each page of compacted revisions, a node sorts all keys of the path. So such a page is read only on
     # demand, and only once.
     is_slow = 0 < until <= wide_floor
@@ -114,7 +135,8 @@ class Routine:
         lasting = [each for each in entry.changes if each.kind != "deleted"]
         queued = job_keys.of_queues(lasting) | job_keys.moved_by_workers(entry.changes)
         for change in entry.changes:
-            is_leased = any(each and each.lease for each in (change.before, change.after))
+            is_leased = all(each.lease for each in (change.before, change.after) if each)
+            is_leased &= bool(change.before or change.after)
             if not (is_leased or change.key in queued or await self._is_of_schedule(change, entry.revision)):
                 return False
         return True

@@ -38,7 +38,8 @@ async def _write(client: AsyncClient, value: bytes | None, given: Given) -> Foun
     if now is not None and now.lease:
         _check_leased(now, is_forced=given.get("force", bool, False))
         message = message or BY_HAND  # nothing else tells this change from the routine of a program
-    write = Operation.delete(key) if value is None else Operation.put(key, value, ignore_lease=bool(now))
+    keeps_lease = now is not None and not given.get("ends_ttl", bool, False)
+    write = Operation.delete(key) if value is None else Operation.put(key, value, ignore_lease=keeps_lease)
     unchanged = Compare.is_unchanged(now) if now else Compare.is_absent(key)
     result = await client.txn().when(unchanged).then(write).commit(message=message)
     if not result:

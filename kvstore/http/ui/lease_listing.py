@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
+import hmac
+import secrets
 from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypedDict
@@ -34,10 +35,25 @@ class SeenLease(NamedTuple):
     keys: list[bytes] | None
     is_hidden: bool
 
-    @property
-    def digest(self) -> str:
-        """Stands for what ends with the lease. Of keys that were not read, only the number counts."""
-        return hashlib.sha256(repr((self.key_count, sorted(self.keys or ()))).encode()).hexdigest()
+
+class Digests:
+    """Makes the digest of a lease, which stands for the keys that end with it. One per process.
+
+    The process's own client reads the names that a user may not read. The secret keeps them from a guess.
+    """
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._secret = secrets.token_bytes()
+
+    async def of(self, lease: SeenLease, reading: Reading) -> str:
+        contents: object = lease.keys
+        if lease.keys is None:
+            try:
+                contents = (await self._client.lease_info(lease.id, keys=True, **reading)).keys
+            except PermissionDenied:  # then only a store without any change is sure to have the same keys
+                contents = (await self._client.lease_info(lease.id, **reading)).revision
+        return hmac.digest(self._secret, repr((lease.key_count, contents)).encode(), "sha256").hex()
 
 
 class Page(NamedTuple):

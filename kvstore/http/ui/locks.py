@@ -1,4 +1,4 @@
-"""Locks and elections: which there are, who holds them, since when, and who waits.
+"""Locks, semaphores and elections: which there are, who holds them, since when, and who waits.
 
 May know: the client, and from it which keys are contenders. A lock is nothing but the keys
 of its contenders. So locks are found through leases, and each is read as its contenders read it. Only
@@ -21,7 +21,8 @@ from kvstore.http.ui.key_search import name_pages, readable_spans
 from kvstore.http.ui.lease_listing import Reading, list_leases, read_leases
 from kvstore.http.ui.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.ui.past_reader import PastReader
-from kvstore.http.ui.recipe_places import is_lock
+from kvstore.http.ui.recipe_places import is_lock, slots_of
+from kvstore.http.ui.shared_readings import PACE
 from kvstore.recipes.queue_upkeep import is_shared_lease
 
 MAX_LEASES: Final = 5000  # that are searched for the keys of contenders
@@ -29,7 +30,7 @@ MAX_KEYS: Final = 100  # of one lease: a lock has a lease of its own, so others 
 MAX_NAMES: Final = 50_000  # of keys that are searched, for a user who may not list leases
 MAX_CONTENDERS: Final = 100  # of one answer
 MAX_REMEMBERED: Final = 10_000
-REST: Final = 20  # a result is reused for this many times its search time: thousands of leases cost a lot
+LEASE_NAMES: Final = 40  # the search of one lease costs as much as that of this many names
 _HIDDEN: Final = gaps.rights(
     "some keys with a lease are hidden from you, and so are the locks among them. The right to read their "
     "paths shows them",
@@ -46,10 +47,11 @@ _UNKNOWN_PATHS: Final = gaps.rights(
 
 
 class Found(NamedTuple):
-    """Names of locks, and why there may be others."""
+    """Names of locks, and why there may be others. The search has cost as much as `cost_names` names."""
 
     names: list[bytes]
     lacking: list[gaps.Gap | None]
+    cost_names: int = 0
 
 
 class Line(NamedTuple):
@@ -65,10 +67,16 @@ class Line(NamedTuple):
     holders: int = 0
     held_since: int = 0
     is_since_exact: bool = True
+    is_of_recipe: bool = False  # the keys are places of another recipe, behind which a lock would wait
 
 
 def holders_of(name: bytes, contenders: Sequence[KeyValue]) -> Sequence[KeyValue]:
-    """Returns the first contender, and with a reader all further readers before the first writer."""
+    """Returns the first contender, and with a reader all further readers before the first writer.
+
+    Of a semaphore, it returns as many of its own contenders as it has slots.
+    """
+    if contenders and (slots := slots_of(name, contenders[0])):
+        return [*takewhile(lambda each: slots_of(name, each) == slots, contenders[:slots])]
     return [*takewhile(lambda each: is_directly_in(name + READERS, each), contenders)] or contenders[:1]
 
 
@@ -91,7 +99,7 @@ class LockLines:
         found = await (self._by_leases(reading) if operates else self._by_keys(reading))
         if reading["consistency"] != "local":  # or a later answer would pass it off as the leader's
             self._found, self._found_at = found, began
-            self._found_until = monotonic() + REST * (monotonic() - began)
+            self._found_until = monotonic() + found.cost_names / PACE
         return found
 
     async def _by_leases(self, reading: Reading) -> Found:
@@ -106,7 +114,8 @@ class LockLines:
             "locks",
         )
         is_hidden = any(lease.is_hidden for lease in seen)
-        return Found(sorted(names - {b""}), [cut if unread else None, _HIDDEN if is_hidden else None])
+        lacking = [cut if unread else None, _HIDDEN if is_hidden else None]
+        return Found(sorted(names - {b""}), lacking, LEASE_NAMES * len(seen))
 
     async def _by_keys(self, reading: Reading) -> Found:
         names, count, cut = set[bytes](), 0, None
@@ -118,7 +127,7 @@ class LockLines:
             if count >= MAX_NAMES:
                 cut = gaps.cut(f"locks may be missing: only the first {count} keys were searched", "locks")
                 break
-        return Found(sorted(names - {b""}), [narrowed, cut])
+        return Found(sorted(names - {b""}), [narrowed, cut], count)
 
     async def read_some(
         self, names: list[bytes], most: int, reading: Reading, *, is_named: bool
@@ -127,7 +136,7 @@ class LockLines:
 
         async def read(name: bytes) -> Line | None:
             try:
-                return await self._read(name, reading)
+                return await self._read(name, reading, is_named=is_named)
             except PermissionDenied:  # the user may read a contender, but not its rivals
                 if is_named:
                     raise
@@ -141,12 +150,14 @@ class LockLines:
         cut = gaps.cut(f"these are the first {len(locks)} of up to {len(locks) + len(names)} locks", "locks")
         return locks, [hidden, cut if names else None]
 
-    async def _read(self, name: bytes, reading: Reading) -> Line:
+    async def _read(self, name: bytes, reading: Reading, *, is_named: bool) -> Line:
         page = await self._contenders(name, reading)
-        if not page.items or not await self._client.lowlevel.run(
+        if not page.items:
+            return Line(name, 0, [])
+        if not await self._client.lowlevel.run(
             is_lock(name, page.items[0], reading["consistency"]), reading["timeout_seconds"]
         ):
-            return Line(name, 0, [])
+            return Line(name, page.count if is_named else 0, page.items[:MAX_CONTENDERS], is_of_recipe=True)
         token = page.items[0].create_revision
         since = self._since.get((name, token))
         if since is None:
@@ -157,11 +168,11 @@ class LockLines:
         return Line(name, page.count, page.items[:MAX_CONTENDERS], len(holders_of(name, page.items)), *since)
 
     async def _contenders(self, name: bytes, reading: Reading, revision: int = 0) -> RangeResult:
-        steps = find_all(name, revision=revision, keys_only=revision > 0, **reading)
+        steps = find_all(name, revision=revision, **reading)
         return await self._client.lowlevel.run(steps)
 
     async def _held_since(self, name: bytes, token: int, newest: int, reading: Reading) -> tuple[int, bool]:
-        """Returns the first revision at which nobody was ahead of the holder, who has the lock at `newest`.
+        """Returns the first revision at which the contender held the lock, as it does at `newest`.
 
         Contenders ahead of it can only leave, so a binary search finds that revision.
         """
@@ -173,7 +184,7 @@ class LockLines:
             except Compacted as error:
                 first = middle = oldest = error.compact_revision
                 continue
-            if earlier.items and earlier.items[0].create_revision < token:
+            if all(each.create_revision != token for each in holders_of(name, earlier.items)):
                 first = middle + 1
             else:
                 last = middle

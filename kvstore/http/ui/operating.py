@@ -14,8 +14,8 @@ from kvstore.client import AsyncClient, PermissionDenied, Right, User, UserList
 from kvstore.client.locks.contenders import find_all
 from kvstore.client.ops.users import Limits, decode_limits, users_call
 from kvstore.http.ui import gaps
-from kvstore.http.ui.answers import Action, Found, Given, Refusal
-from kvstore.http.ui.lease_listing import MAX_KEYS, Reading, read_leases
+from kvstore.http.ui.answers import Action, Found, Given, Refusal, refused_as
+from kvstore.http.ui.lease_listing import MAX_KEYS, Digests, Reading, read_leases
 from kvstore.http.ui.locks import holders_of
 from kvstore.http.ui.read_routes import Question, route
 from kvstore.protocol.rights_in_words import right_text
@@ -25,11 +25,11 @@ _MAX_LIMIT: Final = 2**53 - 1  # JavaScript would round a larger number
 _READING: Final[Reading] = {"consistency": "linearizable", "timeout_seconds": 4.0}
 
 
-def operating_actions(client: AsyncClient) -> dict[str, Action]:
+def operating_actions(client: AsyncClient, digests: Digests) -> dict[str, Action]:
     jobs = Jobs(client)
     return {
-        "leases/end": partial(_end_lease, client),
-        "locks/free": partial(_free_lock, client),
+        "leases/end": partial(_end_lease, client, digests),
+        "locks/free": partial(_free_lock, client, digests),
         "jobs/pause": partial(_control_job, jobs.pause),
         "jobs/resume": partial(_control_job, jobs.resume),
         "jobs/run": partial(_control_job, jobs.run_now),
@@ -38,37 +38,40 @@ def operating_actions(client: AsyncClient) -> dict[str, Action]:
     }
 
 
-async def _end_lease(client: AsyncClient, given: Given) -> Found:
+async def _end_lease(client: AsyncClient, digests: Digests, given: Given) -> Found:
     lease = given.data("id")  # as text: it has too many digits for a JavaScript number
     if not (lease.isdigit() and len(lease) < 20):
         raise ValueError("id: expected the number of a lease")
-    return await _revoke(client, int(lease), given.get("digest", str))
+    return await _revoke(client, digests, int(lease), given.get("digest", str))
 
 
-async def _free_lock(client: AsyncClient, given: Given) -> Found:
+async def _free_lock(client: AsyncClient, digests: Digests, given: Given) -> Found:
     """Ends the lease of the holder that was shown. So the holder learns that it has lost the lock."""
     name, token = given.data("name").rstrip(b"/"), given.get("token", int)
-    holders = holders_of(name, (await client.lowlevel.run(find_all(name, keys_only=True))).items)
+    holders = holders_of(name, (await client.lowlevel.run(find_all(name))).items)
     if not holders:
         raise Refusal(404, "gone", "nobody holds this lock any more")
     leases = [each.lease for each in holders if each.create_revision == token]
     if not leases:
         raise Refusal(409, "conflict", "somebody else holds this lock now, so it was not freed")
-    return await _revoke(client, leases[0], given.get("digest", str))
+    return await _revoke(client, digests, leases[0], given.get("digest", str))
 
 
-async def _revoke(client: AsyncClient, lease: int, digest: str) -> Found:
+async def _revoke(client: AsyncClient, digests: Digests, lease: int, digest: str) -> Found:
     """`digest` stands for the keys that the user has seen. A revoke has no condition, so a key that is put
     between this check and the revoke ends unseen."""
-    if any(seen.digest != digest for seen in await read_leases(client, [lease], MAX_KEYS, _READING)):
+    seen = await read_leases(client, [lease], MAX_KEYS, _READING)
+    if seen and await digests.of(seen[0], _READING) != digest:
+        has = "may have" if seen[0].is_hidden else "has"
         way_out = f"If its keys keep changing, end it with `assent lease revoke {lease}`"
-        raise Refusal(409, "keys_changed", f"the lease has other keys now, so it was not ended. {way_out}")
+        raise Refusal(409, "keys_changed", f"the lease {has} other keys now, so it was not ended. {way_out}")
     await client.revoke_lease(lease)
     return {}
 
 
 async def _control_job(method: Callable[[bytes], Awaitable[None]], given: Given) -> Found:
-    await method(given.data("name"))
+    with refused_as("the job", name := given.data("name")):
+        await method(name)
     return {}
 
 

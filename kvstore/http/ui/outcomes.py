@@ -60,7 +60,7 @@ class Outcomes:
     async def look(self, user: int, action_id: str) -> Response:
         """Wraps the answer of perform(), so that the page can tell it from a refusal of this question."""
         answer = await self._answer((user, action_id))
-        wrapped = b'{"status": %d, "answer": %b}' % (answer.status_code, answer.body)
+        wrapped = b'{"status": %d, "answer": %b}' % (answer.status_code, bytes(answer.body))
         return Response(wrapped, media_type="application/json")
 
     async def _answer(self, key: _Key) -> Response:

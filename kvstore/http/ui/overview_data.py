@@ -9,6 +9,7 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
     findings      what is wrong, the worst first: the fields of `Problem`
     nodes         one map for each: see `_node_rows`. A number that nobody knows is null
     happenings    leaders, silent nodes and alarms of the last hour: the fields of `Happening`
+    watched_since when this process first saw the cluster; it knows nothing of the time before
     rates         began, step (seconds), and lists with one value for each step: writes, reads, refused
                   (a second), write_seconds, read_seconds (99 % took no longer). Null: nothing was seen.
                   `newest` has these five of the newest second
@@ -52,6 +53,7 @@ def overview(
     seconds: Sequence[Second],
     now: float,
     *,
+    watched_since: float | None = None,
     span_seconds: int | None = None,
     shows_store: bool = False,
     store_hint: str = "",
@@ -79,6 +81,7 @@ def overview(
         "findings": [each._asdict() for each in found],
         "nodes": _node_rows(nodes, found, now),
         "happenings": [each._asdict() for each in recent],
+        "watched_since": watched_since,
         "rates": _rates(seconds, now, min(max(span_seconds, 1), MAX_SECONDS)),
         "endpoints": ",".join(dict.fromkeys(filter(None, map(_address_of, nodes)))),
         "beside": beside and next(([it.name, beside[1]] for it in nodes if it.endpoint == beside[0]), None),

@@ -10,6 +10,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
+from itertools import islice
 from typing import Any, Final
 
 from kvstore.client import (
@@ -24,7 +25,7 @@ from kvstore.client import (
 from kvstore.client.history.methods import History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
-from kvstore.client.history_results import KeyChange, Skipped, Written, lease_note, list_hint
+from kvstore.client.history_results import LEASED, KeyChange, Skipped, Written, lease_note, list_hint
 from kvstore.client.ops.call import Call, each_call
 from kvstore.client.steps import Steps
 from kvstore.http.ui.answers import Action, Found, Given, Refusal, text_of
@@ -33,6 +34,7 @@ from kvstore.http.ui.store_as_json import VALUE_BYTES, beginning_of, told
 
 MAX_KEYS: Final = 150_000  # of a plan
 SHOWN_KEYS: Final = 2000  # of its changes, and of the keys that it leaves out
+OLDER_KEYS: Final = 20  # whose older value is offered
 MAX_READ_KEYS: Final = 600_000  # to make a plan
 LARGE_READ_KEYS: Final = 50_000  # only one request at a time may read more
 MAX_READ_BYTES: Final = 64 << 20
@@ -193,7 +195,14 @@ def _described(plan: Plan) -> Found:
         **({"hint": hint} if (hint := list_hint(plan)) else {}),
         **_skipped(plan.skipped),
         "unseen": plan.unseen,
+        "older": _older(plan),
     }
+
+
+def _older(plan: Plan) -> Found:
+    """Names the keys that are left out for their lease. The user may write their older values by hand."""
+    leased = (each.key for each in plan.skipped if each.reason == LEASED and plan.source)
+    return {"revision": plan.source, "keys": [*map(text_of, islice(leased, OLDER_KEYS))]}
 
 
 def _skipped(skipped: list[Skipped]) -> Found:

@@ -14,14 +14,23 @@ from kvstore.client.history.job_keys import STATE, is_state
 from kvstore.client.ops.kv import Consistency, range_call
 from kvstore.client.steps import Steps
 
-_SIZE: Final = re.compile(rb"size=[0-9]+")  # the value in a semaphore, a double barrier or a partitioner
+_SIZE: Final = re.compile(
+    rb"size=([1-9][0-9]{0,17})"
+)  # the value in a semaphore, a double barrier or a partitioner
 _LINE_FOR_ADDRESS: Final = re.compile(rb"//[^/]+%2F[^/]+\Z")  # of a registry
 
 
+def slots_of(name: bytes, contender: KeyValue) -> int:
+    """Returns the size of the semaphore for which this key contends, or 0 if it is none."""
+    size = _SIZE.fullmatch(contender.value)
+    return int(size[1]) if size and not name.endswith(b"/members") else 0
+
+
 def is_lock(name: bytes, contender: KeyValue, consistency: Consistency = "linearizable") -> Steps[bool]:
-    """Tells whether `name` is a lock or an election, judging by one of its contenders."""
+    """Tells whether `name` is a lock, a semaphore or an election, judging by one of its contenders."""
     is_of_queue = name.endswith(b"/takers") and contender.value == b"delays"
-    if is_of_queue or _SIZE.fullmatch(contender.value) or _LINE_FOR_ADDRESS.search(name):
+    is_member = _SIZE.fullmatch(contender.value) and not slots_of(name, contender)
+    if is_of_queue or is_member or _LINE_FOR_ADDRESS.search(name):
         return False
     if not name.endswith(STATE):
         return True

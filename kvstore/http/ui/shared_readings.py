@@ -1,7 +1,8 @@
 """Readings that cost much, because they pass the names of all keys below a path.
 
-May know: the client's errors. All requests share one reading, and the next one waits in proportion to its
-cost. So an open page takes a bounded share of the cluster, however large the path is.
+May know: the client's errors, and the meter of reads. All requests share one reading, and the next one waits
+in proportion to its cost. So an open page takes a bounded share of the cluster, however large the path is.
+The cost is counted, not timed: a wait for a leader costs the cluster nothing.
 """
 
 from __future__ import annotations
@@ -12,19 +13,20 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from kvstore.client import AssentError, DeadlineExceeded
+from kvstore.client import AssentError, AsyncClient, DeadlineExceeded
 from kvstore.http.ui import gaps
+from kvstore.http.ui.job_finder import Meter
 
 MAX_PATHS: Final = 8  # whose readings are kept
-REST: Final = 20  # a reading is reused for this many times as long as it took
+PACE: Final = 10_000  # names a second, which is a twentieth of what a node can read
 WAIT_SECONDS: Final = 1.5  # for a new reading; after that, the former one serves
 
 
 class SharedReading[Result]:
-    """The newest result of `read`. `rest_seconds` replaces REST, for a result that knows its cost."""
+    """The newest result of `read`. `rest_seconds` tells for how long a result is reused."""
 
     def __init__(
-        self, read: Callable[[], Awaitable[Result]], rest_seconds: Callable[[Result], float] | None = None
+        self, read: Callable[[], Awaitable[Result]], rest_seconds: Callable[[Result], float]
     ) -> None:
         self._read = read
         self._rest_seconds = rest_seconds
@@ -57,24 +59,29 @@ class SharedReading[Result]:
         except AssentError as error:
             self._last = error
         else:
-            self._last, now = (result, began_at), time.monotonic()
-            rest_seconds = self._rest_seconds(result) if self._rest_seconds else REST * (now - began_at)
-            self._rests_until = now + rest_seconds
+            self._last = result, began_at
+            self._rests_until = time.monotonic() + self._rest_seconds(result)
 
 
 class SharedReadings[Result]:
     """A reading for each of the paths that were asked for last."""
 
-    def __init__(self, read: Callable[[bytes], Awaitable[Result]]) -> None:
+    def __init__(self, client: AsyncClient, read: Callable[[bytes, Meter], Awaitable[Result]]) -> None:
+        self._client = client
         self._read = read
-        self._by_path: dict[bytes, SharedReading[Result]] = {}  # the latest is last
+        self._by_path: dict[bytes, SharedReading[tuple[Result, int]]] = {}  # the latest is last
 
-    def of(self, path: bytes) -> SharedReading[Result]:
+    async def result(self, path: bytes) -> tuple[Result, gaps.Gap | None]:
         known = self._by_path.pop(path, None)
-        self._by_path[path] = known or SharedReading(partial(self._read, path))
+        self._by_path[path] = known or SharedReading(partial(self._metered, path), lambda it: it[1] / PACE)
         if len(self._by_path) > MAX_PATHS:
             del self._by_path[next(iter(self._by_path))]
-        return self._by_path[path]
+        (result, _), gap = await self._by_path[path].result()
+        return result, gap
+
+    async def _metered(self, path: bytes) -> tuple[Result, int]:
+        meter = Meter(self._client)
+        return await self._read(path, meter), meter.names
 
     def forget(self) -> None:
         """Is called after a change, which its author must see at once."""

@@ -16,6 +16,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate
 from typing import Final, Protocol
 
 from starlette.requests import Request
@@ -41,18 +42,19 @@ from kvstore.http.ui import gaps
 from kvstore.http.ui.answers import Found, as_json, in_words, text_of
 from kvstore.http.ui.key_history import last_deletion, past_versions
 from kvstore.http.ui.key_search import ALL_KEYS, keys_containing, readable_spans
-from kvstore.http.ui.lease_listing import MAX_KEYS, Reading, SeenLease, list_leases, read_leases
+from kvstore.http.ui.lease_listing import MAX_KEYS, Digests, Reading, SeenLease, list_leases, read_leases
 from kvstore.http.ui.locks import Line, LockLines
 from kvstore.http.ui.own_rights import UNKNOWN_PATHS, OwnRights
 from kvstore.http.ui.past_reader import Moment, PastReader
 from kvstore.http.ui.read_routes import Answer, Question, route
-from kvstore.http.ui.recipe_places import is_lock
+from kvstore.http.ui.recipe_places import is_lock, slots_of
 from kvstore.recipes.queue_upkeep import is_shared_lease
 
 PAGE: Final = 200  # names or keys in one answer
 PAGE_LEASES: Final = 100
 SHOWN_KEYS: Final = 3  # of each lease in a list
-FEW_KEYS: Final = 100  # a list shows no keys for a lease with more than this: reading them takes too long
+FEW_KEYS: Final = 100  # a list reads the keys of each lease with no more than this
+FURTHER_KEYS: Final = 20_000  # and this many of larger leases
 MAX_MOMENTS: Final = 1000
 VALUE_BYTES: Final = 64 << 10  # of a value, unless all of it is asked for
 LABEL_BYTES: Final = 200  # of a value that says who holds a lock
@@ -71,10 +73,15 @@ class ObserverView(Protocol):
 
 
 def store_routes(
-    client: AsyncClient, observer: ObserverView, *, user: str = "", rights: Sequence[Right] = ()
+    client: AsyncClient,
+    observer: ObserverView,
+    *,
+    user: str = "",
+    rights: Sequence[Right] = (),
+    digests: Digests | None = None,
 ) -> list[Route]:
     """Returns the routes for a client that may read the store. `user` is the name of its user."""
-    store = _Store(client, observer, OwnRights(client, user, rights))
+    store = _Store(client, observer, OwnRights(client, user, rights), digests or Digests(client))
     answers: dict[str, Answer] = {
         "keys": store.children,
         "keys/pathless": store.pathless,
@@ -183,7 +190,10 @@ async def shown_record(reader: PastReader, record: KeyValue, *, is_whole: bool) 
 
 
 class _Store:
-    def __init__(self, client: AsyncClient, observer: ObserverView, rights: OwnRights) -> None:
+    def __init__(
+        self, client: AsyncClient, observer: ObserverView, rights: OwnRights, digests: Digests
+    ) -> None:
+        self._digests = digests
         self._client = client
         self._observer = observer
         self._rights = rights
@@ -328,6 +338,11 @@ class _Store:
         ids, total = await list_leases(self._client, reading, PAGE_LEASES + 1, after=asked.number("after"))
         some = ids[:PAGE_LEASES]
         seen = await read_leases(self._client, some, FEW_KEYS, reading)
+        large = [lease for lease in seen if lease.key_count > FEW_KEYS]
+        totals = accumulate(lease.key_count for lease in large)
+        further = [lease.id for lease, keys in zip(large, totals, strict=True) if keys <= FURTHER_KEYS]
+        named = {lease.id: lease for lease in await read_leases(self._client, further, MAX_KEYS, reading)}
+        seen = [named.get(lease.id, lease) for lease in seen]
         owners = await self._owners(some, reading)
         leases = [_lease(lease, SHOWN_KEYS, owners, reading) for lease in seen]
         last = str(some[-1]) if len(ids) > PAGE_LEASES else ""
@@ -339,7 +354,9 @@ class _Store:
         owners = await self._owners([lease.id for lease in seen], reading)
         if not seen:
             return {"lease": None}
-        lease = _lease(seen[0], MAX_KEYS, owners, reading) | {"digest": seen[0].digest}
+        lease = _lease(seen[0], MAX_KEYS, owners, reading) | {
+            "digest": await self._digests.of(seen[0], reading)
+        }
         return {"lease": lease, "gaps": [_hidden_keys(seen)]}
 
     async def _owners(self, ids: Sequence[int], reading: Reading) -> dict[int, str]:
@@ -348,7 +365,7 @@ class _Store:
     async def locks(self, asked: Question, reading: Reading) -> Found:
         """All locks and elections, or the one with this `name`."""
         name = asked.key("name").rstrip(b"/")
-        names, lacking = ([name], []) if name else await self._locks.find(reading)
+        names, lacking, _ = ([name], [], 0) if name else await self._locks.find(reading)
         lines, unread = await self._locks.read_some(names, PAGE, reading, is_named=bool(name))
         shown = [each for line in lines for each in line.contenders[: None if name else 1]]
         owners = await self._owners([each.lease for each in shown], reading)
@@ -363,6 +380,8 @@ class _Store:
             "name": text_of(line.name),
             "count": line.size,
             "holders": line.holders,
+            "slots": slots_of(line.name, line.contenders[0]),
+            "is_of_recipe": line.is_of_recipe,
             "since": since,
             "since_revision": line.held_since,
             "contenders": [

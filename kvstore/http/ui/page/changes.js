@@ -41,11 +41,19 @@ export function show(element, argument) {
   refresh();
 }
 
+/** Reads as many pages as the reader had loaded. */
 export function refresh() {
   const own = shown;
+  const pages = own.earlier.length;
   own.asking?.stop();
-  Object.assign(own, { earlier: [], error: null });
-  own.asking = keepShown(own.list, { periodMs: PERIOD_MS, path: () => question(own), view: (answer) => view(own, answer) });
+  const earlier = [];
+  Object.assign(own, { earlier, error: null });
+  async function onAnswer(newest) {
+    for (let last = newest; earlier.length < pages && last.go_on_at && !own.error && own.earlier === earlier; last = earlier.at(-1)) {
+      await readEarlier(own, last.go_on_at);
+    }
+  }
+  own.asking = keepShown(own.list, { periodMs: PERIOD_MS, path: () => question(own), view: (answer) => view(own, answer), onAnswer });
 }
 
 function question({ path, filter: { deleted, user, all } }, until) {
@@ -141,7 +149,7 @@ function row(path, entry, isNewest) {
   const trees = is_whole && [tree("before", revision - 1), " · ", tree("after", revision)];
   const cells = [revision, when(entry.changed), who(entry), listed, trees];
   const takeBack = [
-    keys.some(([key]) => may.write(key)) && undoButton(revision),
+    is_whole && keys.some(([key]) => may.write(key)) && undoButton(revision),
     path !== "" && !isNewest && is_whole && may.writePath(path) && revertButton("Revert to this", path, revision, "tree"),
   ];
   return { key: revision, cells: may.writeSomewhere() ? [...cells, takeBack] : cells };

@@ -3,6 +3,7 @@
 import { command, make, table, update } from "./elements.js";
 import { bars, curves, decadeScale, linearScale, timeAt, times } from "./curves.js";
 import { bytes, clock, count, duration, known, latency, share } from "./format.js";
+import { withCommands } from "./notices.js";
 import { follow, showSeconds } from "./overview.js";
 import { session } from "./session.js";
 
@@ -55,7 +56,7 @@ function whatToDo() {
     make("ol", { class: "findings" }, overview.findings.map((finding) =>
       make("li", { "data-key": `${finding.name} ${finding.subject}`, "data-level": finding.level },
         make("div", { class: "titled" }, make("h3", {}, finding.title), make("p", { class: "quiet" }, cause(finding))),
-        make("p", {}, finding.advice),
+        make("p", {}, withCommands(finding.advice)),
         finding.command ? command(finding.command) : null))));
 }
 
@@ -187,17 +188,23 @@ const said = (kind) => kind.replace("member_", "").replaceAll("_", " ");
 // ---------------------------------------------------------------- what happened
 
 function happened() {
+  const { at, watched_since: since } = overview;
+  const wasThere = (began) => began === since; // at the first look of the server
+  const lasted = (began, ended) => `${wasThere(began) ? "at least " : ""}${duration((ended ?? at) - began)}${ended === null ? " so far" : ""}`;
   const rows = overview.happenings.toReversed().map(({ kind, subject, text, began_at: began, ended_at: ended }) => ({
     key: `${kind} ${subject} ${began}`,
     cells: [
-      clock(began),
+      `${wasThere(began) ? "before " : ""}${clock(began)}`,
       what(kind, subject, text),
-      MOMENTS.includes(kind) ? "" : ended === null ? `${duration(overview.at - began)} so far` : duration(ended - began),
+      MOMENTS.includes(kind) ? "" : lasted(began, ended),
     ],
   }));
-  return section("What happened in the last hour", rows.length
-    ? table("What happened in the last hour", [["Began", "clock"], ["What"], ["Lasted", "number"]], rows)
-    : make("p", { class: "quiet" }, "Nothing happened."));
+  return section("What happened in the last hour",
+    since > at - SPANS["1 hour"] && make("p", { class: "quiet routine" },
+      `The server of this page has watched only since ${clock(since)}, when it was started. It knows nothing of the time before.`),
+    rows.length
+      ? table("What happened in the last hour", [["Began", "clock"], ["What"], ["Lasted", "number"]], rows)
+      : make("p", { class: "quiet" }, "Nothing happened."));
 }
 
 function what(kind, subject, text) {

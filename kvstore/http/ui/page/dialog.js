@@ -6,15 +6,17 @@
 import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
 import { refusal, sentence } from "./notices.js";
-import { whenActionBegins } from "./outcome.js";
+import { beginAnew, whenActionBegins } from "./outcome.js";
 import { onSession, session } from "./session.js";
 
+const FINAL = ["bad", "denied", "gone"]; // reasons of refusals that another attempt would meet again
 const result = document.querySelector("#result");
 let current = null;
 let resultAddress = ""; // the result stays while the page is at this address
 
 export class Dialog {
   user = session.user;
+  #address = location.hash;
   #element = make("dialog", { "aria-labelledby": "dialog-title" });
   #opener = document.activeElement;
   #trouble = make("div", {});
@@ -28,6 +30,7 @@ export class Dialog {
     current?.close();
     current = this;
     tell(); // the last result would be taken for that of this dialog
+    beginAnew();
     this.hasWork = hasWork;
     this.#element.onkeydown = (event) => {
       // A held Enter key would confirm a step that nobody has read.
@@ -78,7 +81,9 @@ export class Dialog {
       try {
         await read();
       } catch (error) {
-        this.step({ title, others: [["Try again", read]] });
+        const isFinal = FINAL.includes(error.reason);
+        this.step({ title, others: [!isFinal && ["Try again", read]] });
+        if (isFinal) dispatchEvent(new Event("written")); // the page has offered this from an old reading
         throw error;
       }
     });
@@ -123,6 +128,12 @@ export class Dialog {
       this.#mayBeSaved ? "Your edit may have been saved: look at the key." : "Your edit is not saved.",
       stay, button("Discard it", () => this.close())));
     stay.focus();
+  }
+
+  /** The browser's Back button counts as Cancel. */
+  leaveWithPage() {
+    if (this.#element.open && location.hash !== this.#address) this.#cancel();
+    this.#address = location.hash;
   }
 
   /** Shows the dialog to its user alone. */
@@ -193,7 +204,10 @@ onSession((former) => {
   tell();
   current?.follow();
 });
-addEventListener("hashchange", () => location.hash === resultAddress || tell());
+addEventListener("hashchange", () => {
+  if (location.hash !== resultAddress) tell();
+  current?.leaveWithPage();
+});
 addEventListener("beforeunload", (event) => {
   if (current?.hasWork()) event.preventDefault();
 });

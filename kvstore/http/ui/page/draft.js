@@ -16,7 +16,8 @@ export function toTyped(value) {
 
 /** Undoes toTyped(). A line keeps its end, also if it was changed. A new line gets the most frequent end. */
 export function fromTyped(typed, original) {
-  const mark = original.startsWith(MARK) ? MARK : "";
+  const hasNewMark = typed.startsWith(MARK) && !original.startsWith(MARK + MARK); // it was pasted
+  const mark = original.startsWith(MARK) && !hasNewMark ? MARK : "";
   const ends = original.match(ENDS) ?? [];
   const [usual = "\n", ...others] = byFrequency(ends);
   if (!others.length) return mark + typed.replaceAll("\n", usual);

@@ -25,12 +25,23 @@ export function editKey(key, lease) {
   edit.dialog.load(["Edit ", keyText(key)], async () => edit.begin(key, await wholeRecord(key)));
 }
 
+/** Takes a change back by hand, which no plan does for a key with a lease. */
+export function useOlderValue(key, revision) {
+  const edit = new Edit();
+  edit.dialog.load(["Edit ", keyText(key)], async () => {
+    const [older, record] = await Promise.all([wholeRecord(key, revision), wholeRecord(key)]);
+    if (older?.is_purged) throw new Error("the older value was purged");
+    if (older) edit.begin(key, record, older);
+    else deleteKey(key, `This key did not exist at revision ${revision}.`);
+  });
+}
+
 /** The name of the new key begins like this, unless the user changes it. */
 export function createKey(beginning) {
   new Edit().beginNew(beginning);
 }
 
-export function deleteKey(key) {
+export function deleteKey(key, why = "") {
   const dialog = new Dialog();
   const [messageLabel, message] = messageField();
   const title = ["Delete ", keyText(key)];
@@ -46,6 +57,7 @@ export function deleteKey(key) {
       else dialog.finish(make("span", {}, "Deleted ", keyText(key), "."), !record.lease && undoButton(answer.revision));
     }
     const content = [
+      why !== "" && make("p", {}, why),
       isConflict && warning("Nothing was deleted: this key has changed meanwhile. ", lastChange(record)),
       differenceView(record.value, null),
       leaseGuard(record, "Delete"),
@@ -57,8 +69,8 @@ export function deleteKey(key) {
 }
 
 /** The page shows only the beginning of a long value, and that may be two seconds old. */
-async function wholeRecord(key) {
-  const { record } = await ask(`api/keys/value${query({ key, whole: 1 })}`);
+async function wholeRecord(key, revision) {
+  const { record } = await ask(`api/keys/value${query({ key, revision, whole: 1 })}`);
   if (record?.lock) throw new Error(LOCK);
   return record;
 }
@@ -90,10 +102,12 @@ class Edit {
     return this.#hadLease && !base?.lease;
   }
 
-  begin(key, record) {
+  /** The field begins with the value of `source`. */
+  begin(key, record, source = record) {
+    this.#hadLease ||= Boolean(source?.lease);
     this.#key = key;
     this.#base = record;
-    this.#field = new ValueField(record?.value ?? "", (run) => this.dialog.attempt(run));
+    this.#field = new ValueField(source?.value ?? "", (run) => this.dialog.attempt(run));
     this.#type();
   }
 
@@ -107,9 +121,10 @@ class Edit {
     input.setSelectionRange(beginning.length, beginning.length);
     // A first slash begins a whole path, which takes the place of the proposed beginning.
     const replace = ({ data }) => {
-      if (!fixed && data?.startsWith("/") && input.selectionStart === beginning.length) input.value = "";
+      const isAtProposal = input.value === beginning && input.selectionStart === beginning.length;
+      if (!fixed && isAtProposal && data?.startsWith("/")) input.value = "";
     };
-    input.addEventListener("beforeinput", replace, { once: true });
+    input.addEventListener("beforeinput", replace);
     this.#name = { fixed, input, folder: beginning.replace(/[^/]*$/, "") };
     this.begin("", null);
   }
@@ -164,12 +179,14 @@ class Edit {
     });
   }
 
-  async #save(value) {
-    const [key, base] = [this.#key, this.#base];
-    const body = { key, ...encoded(value), revision: base?.revision ?? 0, message: this.#message[1].value, force: Boolean(base?.lease) };
-    const answer = await unlessConflict(send("api/keys/put", body));
-    // The same value is there if an earlier attempt was stored and its answer was lost.
-    if (answer.isConflict && answer.theirs?.value !== value) {
+  /** The key keeps the lease of `base`, unless it `endsTtl`. */
+  async #save(value, base = this.#base, endsTtl = false) {
+    const key = this.#key;
+    const lease = (!endsTtl && base?.lease) || "";
+    const answer = await unlessConflict(send("api/keys/put", {
+      key, ...encoded(value), revision: base?.revision ?? 0, message: this.#message[1].value, force: Boolean(base?.lease), ends_ttl: endsTtl,
+    }));
+    if (answer.isConflict && (answer.theirs?.value !== value || answer.theirs.lease !== lease)) {
       this.#conflict(value, answer.theirs);
       return;
     }
@@ -187,12 +204,14 @@ class Edit {
       this.#name = null;
       this.#type(theirs);
     };
+    const gainsTtl = Boolean(theirs?.lease) && !base?.lease;
     const keepTheirs = () => this.dialog.finish("Your edit was discarded.");
     this.dialog.step({
       title: [keyText(this.#key), ` ${what}`],
       content: [
         warning("Nothing was saved. ", theirs && lastChange(theirs)),
         this.#losesLease(theirs) && warning(TTL_GONE),
+        gainsTtl && warning("Their version has a TTL, and yours has none. ", leaseWords(theirs)),
         make("div", { class: "versions" },
           version("Their version", theirs ? valueView(theirs.value, "Their version") : make("p", {}, "The key is deleted.")),
           version("Your version", valueView(value, "Your version"))),
@@ -200,7 +219,10 @@ class Edit {
       ],
       action: "Go on editing mine",
       run: goOn,
-      others: [this.#name ? ["Choose another name", () => this.#type()] : ["Discard mine", keepTheirs]],
+      others: [
+        gainsTtl && !theirs.lock && !theirs.is_of_recipe && ["Save mine without a TTL", () => this.#save(value, theirs, true)],
+        this.#name ? ["Choose another name", () => this.#type()] : ["Discard mine", keepTheirs],
+      ],
       hasCancel: this.#name !== null,
     });
   }

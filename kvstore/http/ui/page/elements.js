@@ -104,6 +104,17 @@ export function table(caption, columns, rows) {
         rows.map(({ key, cells, level }) => make("tr", { "data-key": key, "data-level": level }, cells.map(cell))))));
 }
 
+/** Moves between the items of a list by the arrow keys. So the list is one stop of the tab key, however long it is. */
+export function moveInList(event, selector) {
+  const all = [...event.currentTarget.querySelectorAll(selector)];
+  const at = all.indexOf(event.target);
+  const next = at >= 0 && all[{ ArrowDown: at + 1, ArrowUp: at - 1, Home: 0, End: all.length - 1 }[event.key]];
+  if (!next) return;
+  event.preventDefault();
+  for (const each of all) each.tabIndex = each === next ? 0 : -1;
+  next.focus();
+}
+
 const COPIED_MS = 2000;
 let copied = { text: "", until: 0 };
 

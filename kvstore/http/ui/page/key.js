@@ -14,6 +14,9 @@ import { addressOf, keyText, nameText, query, searchAddress } from "./text.js";
 import { differenceView, formsOf } from "./values.js";
 
 const PERIOD_MS = 2000;
+const MAX_PAGES = 10; // that one renewal of the history reads
+const MAX_VERSIONS = 2000; // that a renewal keeps
+const SEEN_PIXELS = 100; // of a value, for it to count as in sight
 const HISTORY_COLUMNS = [["Revision"], ["When"], ["Who", "words"], ["Change"], ["Size", "number"], ["Compare"]];
 
 /** Shows a key in this element until hide(). */
@@ -33,12 +36,14 @@ export class KeyView {
   #history = { newest: -1, versions: [], then: "", go_on_at: 0 };
   #folderChanges = []; // of a path that has no keys any more
   #isComparisonDue = false; // the reader has asked for it, and has not been led to it yet
+  #isValueDue = false; // likewise
 
   constructor(element) {
     this.#element = element;
   }
 
   show(key, { revision = "", against = "", at = "" }, sought) {
+    this.#isValueDue = against === "" && (key !== this.#key || revision !== this.#revision);
     if (key !== this.#key) {
       this.hide();
       this.#key = key;
@@ -92,22 +97,24 @@ export class KeyView {
     const key = this.#key;
     this.#answer = answer;
     this.#isPast = this.#revision !== "" || this.#at !== "";
+    if (this.#isValueDue) queueMicrotask(() => this.#uncoverValue()); // once the answer is drawn
+    this.#isValueDue = false;
     if (answer.is_hidden) return;
-    const newest = answer.record?.revision ?? 0;
-    const isNew = !this.#isPast && newest !== this.#history.newest;
-    const isFirst = this.#history.newest < 0;
-    if (isNew) await this.#readHistory({}, newest);
-    else if (isFirst) await this.#readHistory({}, 0);
-    if ((isNew || isFirst) && key === this.#key && (answer.record || !answer.below)) await this.#findDeletion();
-    if (key === this.#key) await this.#readFolder(isNew || isFirst);
+    const present = this.#isPast ? await ask(`api/keys/value${query({ key })}`).catch(() => ({})) : answer;
+    const newest = present.record?.revision ?? 0;
+    const isNew = newest !== this.#history.newest;
+    if (isNew && key === this.#key) await this.#renewHistory(newest);
+    if (key === this.#key) await this.#readFolder(isNew);
     if (key === this.#key) await this.#readBase();
   }
 
-  /** Without this, a deleted key looks like one that never existed. */
-  async #findDeletion() {
-    const { versions, then, go_on_at } = this.#history;
-    if (versions.length || then !== "absent" || go_on_at <= 1) return;
-    await this.#readHistory({ revision: go_on_at, search: 1 });
+  /** A revision's link is below the value, and on a phone the tree is above it. */
+  #uncoverValue() {
+    const value = this.#element.querySelector("[data-key=value]");
+    const isInSight = () => value.getBoundingClientRect().top >= 0 && value.getBoundingClientRect().top < innerHeight - SEEN_PIXELS;
+    if (!value || isInSight()) return;
+    this.#element.scrollIntoView();
+    if (!isInSight()) value.scrollIntoView();
   }
 
   /** A deleted folder has no versions of its own: its history is that of the keys below it. */
@@ -125,14 +132,33 @@ export class KeyView {
     return !this.#isPast && this.#answer?.record === null && !this.#answer.below && !this.#history.versions.length;
   }
 
-  /** Reads more of the history. With `newest`, reads it anew, because the key has changed. */
-  async #readHistory(place, newest = this.#history.newest) {
-    const key = this.#key;
-    const former = place.revision ? this.#history.versions : [];
-    const past = await ask(`api/keys/history${query({ key, ...place })}`)
-      .catch((error) => ({ versions: [], then: error.message, newest: -1 })); // so that it is read again
+  /** Reads the history anew, because the key has changed. Earlier rows that the reader has loaded stay. */
+  async #renewHistory(newest) {
+    const [key, { isExtended, versions: [top] }] = [this.#key, this.#history];
+    let history = await readPast(key);
+    // Without a look further back, a deleted key is like one that never existed.
+    const lacksRows = ({ versions, then, go_on_at }) =>
+      (then === "more" || (then === "absent" && go_on_at > 1)) && (!versions.length || (isExtended && versions.at(-1).revision > top?.revision));
+    for (let pages = 1; pages < MAX_PAGES && lacksRows(history); pages += 1) history = await readPast(key, history);
     if (key !== this.#key) return;
-    this.#history = { newest: past.gaps ? -1 : newest, ...past, versions: [...former, ...past.versions] };
+    const former = this.#history;
+    const joint = former.versions.findIndex(({ revision }) => revision === history.versions.at(-1)?.revision);
+    if (former.isExtended && joint >= 0 && former.versions.length < MAX_VERSIONS) {
+      history = { ...former, isStale: history.isStale, versions: [...history.versions, ...former.versions.slice(joint + 1)] };
+    }
+    this.#history = { ...history, isExtended: former.isExtended, newest: history.isStale ? -1 : newest };
+    this.#render();
+  }
+
+  async #extendHistory() {
+    const [key, former] = [this.#key, this.#history];
+    former.isExtended = true;
+    const history = await readPast(key, former);
+    if (key !== this.#key) return;
+    const present = this.#history; // a renewal may have been faster
+    const newer = present.versions.filter(({ revision }) => revision > (history.versions[0]?.revision ?? 0));
+    if (present.versions.at(-1)?.revision > former.versions[0]?.revision) return; // the two do not meet
+    this.#history = { ...history, versions: [...newer, ...history.versions], isExtended: true, newest: history.isStale ? -1 : present.newest };
     this.#render();
   }
 
@@ -209,7 +235,7 @@ export class KeyView {
     const key = this.#key;
     return actions(
       may.write(key) && record && !record.lease && !record.is_purged &&
-        revertButton("Revert the key to this", key, record.revision, "key"),
+        revertButton("Revert the key to this", key, this.#revision || record.revision, "key"),
       may.writePath(key) && isPath(key) && this.#at && below > 0 &&
         revertButton("Revert the path to this", key, this.#at, "tree"));
   }
@@ -290,14 +316,17 @@ export class KeyView {
     const { versions, then, go_on_at } = this.#history;
     const shown = record?.revision;
     const mayWrite = may.write(this.#key) && !record?.lease;
+    // The oldest version may have outlived its own revision. It is still there just before the next one.
+    const isOutlived = (at) => this.#history.isOutlived && at === versions.length - 1;
+    const readable = (at) => (at > 0 && isOutlived(at) ? versions[at - 1].revision - 1 : versions[at].revision);
     const row = (version, at) => {
       const { revision } = version;
       const link = make("a", {
-        href: this.#address({ revision: at > 0 || this.#at ? revision : "" }),
+        href: this.#address({ revision: at > 0 || this.#at ? readable(at) : "" }),
         "aria-current": revision === shown && "true",
       }, revision);
       const compare = record && !version.is_delete && revision !== shown && make("a", {
-        href: this.#address({ revision: shown, against: revision }),
+        href: this.#address({ revision: this.#revision || shown, against: readable(at) }),
         "aria-label": `Compare with revision ${revision}`,
       }, "compare");
       const change = version.is_delete ? "deleted" : version.version === 1 ? "created" : "changed";
@@ -307,14 +336,15 @@ export class KeyView {
     };
     // Undo is for the newest change: an earlier one was overwritten since.
     const takeBack = ({ revision, lease, is_delete, is_purged }, at) =>
-      !lease && (at ? !is_delete && !is_purged && revertButton("Revert to this", this.#key, revision, "key") : undoButton(revision));
+      !lease && (at
+        ? !is_delete && !is_purged && revertButton("Revert to this", this.#key, readable(at), "key")
+        : !isOutlived(at) && undoButton(revision));
     const columns = mayWrite ? [...HISTORY_COLUMNS, ["Take back"]] : HISTORY_COLUMNS;
-    const further = (text, place) =>
-      make("button", { type: "button", onclick: () => this.#readHistory(place) }, text);
+    const further = (text) => button(text, () => this.#extendHistory());
     const end = {
       "": "",
-      more: further("Earlier revisions", { revision: go_on_at }),
-      absent: go_on_at > 1 ? further("Look further back", { revision: go_on_at, search: 1 }) : "",
+      more: further("Earlier revisions"),
+      absent: go_on_at > 1 ? further("Look further back") : "",
       compacted: "Nothing is known of the time before.",
     };
     if (!record && this.#answer.below && !versions.length) return this.#linkToChanges(); // a mere folder
@@ -333,6 +363,15 @@ export class KeyView {
     return this.#key.startsWith("/") && may.readPath(this.#key) &&
       make("p", { class: "further" }, make("a", { href: addressOf(this.#key, {}, "changes") }, "Recent changes of this path"));
   }
+}
+
+/** Returns the first page of a key's history, or `known` with its next page. One that `isStale` is read again. */
+async function readPast(key, known) {
+  const place = known && { revision: known.go_on_at, search: known.then === "absent" && 1 };
+  const page = await ask(`api/keys/history${query({ key, ...place })}`).catch((error) => ({ versions: [], then: error.message, error }));
+  const isStale = Boolean(known?.isStale || page.gaps || page.error);
+  const isOutlived = page.then === "compacted" && (page.versions.length > 0 || known?.then === "more");
+  return { isOutlived, versions: [...(known?.versions ?? []), ...page.versions], then: page.then, go_on_at: page.go_on_at, isStale };
 }
 
 function isPath(key) {

@@ -4,7 +4,7 @@
  * #keys/?name=db shows all keys that contain this. With ?at=, a revision or a time, all keys are shown as they were then. */
 
 import { createKey } from "./editor.js";
-import { button, make, update } from "./elements.js";
+import { button, make, moveInList, update } from "./elements.js";
 import { count } from "./format.js";
 import { KeyView } from "./key.js";
 import { atText, parseAt } from "./moments.js";
@@ -183,10 +183,12 @@ async function readMore(results) {
 
 function render(results) {
   const { sought, keys, size, more } = results;
+  const stop = keys.includes(shown.key) ? shown.key : keys[0]; // of the tab key
   const row = (key) =>
     make("li", { "data-key": key },
-      make("a", { href: addressOf(key, { ...sought, at: shown.at }), "aria-current": key === shown.key && "true" },
-        keyText(key)));
+      make("a", {
+        href: addressOf(key, { ...sought, at: shown.at }), "aria-current": key === shown.key && "true", tabindex: key === stop ? "0" : "-1",
+      }, keyText(key)));
   const [one, many] = sought.name ? ["contains", "contain"] : ["begins with", "begin with"];
   const within = `#keys/${query({ name: sought.prefix, at: shown.at })}`;
   update(shown.found,
@@ -194,6 +196,7 @@ function render(results) {
     make("p", { role: "status" },
       size === 1 ? `1 key ${one} ` : `${count(size)} keys ${many} `, keyText(textOf(sought)), sought.name && more && ", so far"),
     size === 0 && Boolean(sought.prefix) && make("p", {}, make("a", { href: within }, "Search within names")),
-    make("ul", { class: "names" }, keys.map(row)),
+    make("ul", { class: "names", "aria-label": "Keys. The arrow keys move between them", onkeydown: (event) => moveInList(event, "a") },
+      keys.map(row)),
     more && make("button", { type: "button", onclick: () => readMore(results) }, "More keys"));
 }

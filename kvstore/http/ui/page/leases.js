@@ -32,7 +32,7 @@ function allLeases(answer) {
     const { id, owner, remaining, ttl, count: keyCount, keys } = lease;
     const link = make("a", { href: `#leases/${id}` }, id);
     const user = lease.is_shared ? "shared by rate limits and marks of jobs" : userText(owner);
-    const cells = [link, user, known(remaining, duration), duration(ttl), count(keyCount), someKeys(keys, keyCount)];
+    const cells = [link, user, known(remaining, duration), duration(ttl), count(keyCount), keys ? someKeys(keys, keyCount) : make("a", { href: `#leases/${id}` }, "not shown here")];
     return { key: id, cells: may.endLease() ? [...cells, endButton(lease)] : cells };
   };
   return [
@@ -43,7 +43,7 @@ function allLeases(answer) {
 }
 
 function someKeys(keys, total) {
-  const links = (keys ?? []).map((key) => make("a", { href: addressOf(key) }, keyText(key)));
+  const links = keys.map((key) => make("a", { href: addressOf(key) }, keyText(key)));
   const rest = total - links.length;
   const more = links.length > 0 && rest > 0 && ` and ${count(rest)} more`;
   return [links.flatMap((link, at) => (at ? [", ", link] : [link])), more];

@@ -19,6 +19,11 @@ export function whenActionBegins(listener) {
   newWatcher = listener;
 }
 
+/** The next request is a new wish, even if it equals one whose outcome is unknown. */
+export function beginAnew() {
+  doubtful = null;
+}
+
 /** Returns the result. The Error of a change has `mayBeMade` if nobody knows the outcome. */
 export async function perform(path, body, { csrf, user }, isChange) {
   const show = newWatcher();

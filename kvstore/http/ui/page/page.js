@@ -7,10 +7,10 @@
 
 import { tell } from "./dialog.js";
 import { button, make, update } from "./elements.js";
-import { refusal } from "./notices.js";
+import { refusal, withCommands } from "./notices.js";
 import { unfinished } from "./outcome.js";
 import { follow, otherPages } from "./overview.js";
-import { followSession, homePath, logOut, may, onSession, session } from "./session.js";
+import { followSession, homePath, logOut, may, onSession, pathOfPlace, session } from "./session.js";
 import { addressOf, nameText, searchAddress } from "./text.js";
 
 // Each has a link in index.html, which is hidden until the part can be shown.
@@ -31,14 +31,15 @@ const PARTS = {
 // The parts that need a right. Their links are hidden from a user who has logged in and lacks it.
 const readsSome = () => session.reads?.length !== 0;
 const readsPath = () => may.readPath(homePath() || "/");
+const readsRange = () => session.reads?.some(([, isPath]) => isPath !== null) ?? true;
 const operates = () => session.may_operate;
 const NEEDS = {
   keys: readsSome,
   changes: readsSome,
   leases: operates,
   locks: () => operates() || readsSome(),
-  jobs: () => may.readPath("/jobs") || readsPath(),
-  queues: readsPath,
+  jobs: readsRange,
+  queues: readsRange,
   watches: operates,
   clients: operates,
   space: readsPath,
@@ -69,13 +70,19 @@ function landing() {
   return isPath === false ? searchAddress(key) : addressOf(key);
 }
 
+/** Without a path, "Jobs" and "Queues" search all that the user may read. Only that finds those of a prefix. */
+function isAtHome(part) {
+  if (!homePath() || !BELOW_A_PATH.includes(part)) return false;
+  const hasPrefix = session.reads.some((each) => each[1] === false && pathOfPlace(each) === null);
+  return !(hasPrefix && ["jobs", "queues"].includes(part)) && !(part === "jobs" && may.readPath("/jobs"));
+}
+
 function showLinks() {
   for (const link of document.querySelectorAll("nav a:not([data-part=cluster])")) {
     const { part } = link.dataset;
     const isAllowed = session.user ? (NEEDS[part]?.() ?? true) : part !== "users" || may.setLimits();
     link.hidden = part === "login" ? !needsLogin() : !(session.shows_store && isAllowed);
-    const isAtHome = homePath() && BELOW_A_PATH.includes(part) && !(part === "jobs" && may.readPath("/jobs"));
-    link.href = isAtHome ? addressOf(homePath(), {}, part) : `#${part}`;
+    link.href = isAtHome(part) ? addressOf(homePath(), {}, part) : `#${part}`;
   }
   update(document.querySelector("#account"), session.user && [nameText(session.user), button("Log out", leave)]);
 }
@@ -147,13 +154,13 @@ function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** Says why the parts of the store are missing. A command stands between backticks. */
+/** Says why the parts of the store are missing. */
 function showHint(text) {
   const hint = document.querySelector("#store-hint");
   if (hint.dataset.text === text) return; // somebody may have selected the command
   hint.dataset.text = text;
   hint.hidden = !text;
-  hint.replaceChildren(...`${text}.`.split("`").map((part, at) => (at % 2 ? make("code", {}, part) : part)));
+  hint.replaceChildren(...withCommands(`${text}.`));
 }
 
 function showOthers(pages) {

@@ -2,10 +2,11 @@
  * reads it, and the server carries out that plan or none. */
 
 import { Dialog, messageField } from "./dialog.js";
-import { button, make, update } from "./elements.js";
+import { useOlderValue } from "./editor.js";
+import { button, make, moveInList, update } from "./elements.js";
 import { count, keyCount as keys } from "./format.js";
 import { atText, byAuthor, when } from "./moments.js";
-import { refusal } from "./notices.js";
+import { refusal, withCommands } from "./notices.js";
 import { consult, may, send } from "./session.js";
 import { keyText } from "./text.js";
 import { differenceView } from "./values.js";
@@ -55,6 +56,7 @@ function propose(what, title) {
       title,
       content: [
         totalsView(plan),
+        olderView(plan.older),
         isRenewed && make("p", { class: "refusal", role: "alert" },
           hasBegun
             ? "Your last attempt was interrupted. This is the plan for the rest."
@@ -121,28 +123,24 @@ function totalsView(plan) {
       make("p", {}, number === 1 ? `1 key ${note}.` : `Each of ${keys(number)} ${note}.`)));
 }
 
+function olderView({ revision, keys: leased }) {
+  const row = (key) => make("li", { class: "actions" }, keyText(key), button("Use the older value", () => useOlderValue(key, revision)));
+  return leased.some(may.write) && make("section", {},
+    make("p", {}, "No plan writes a key that has a TTL or a lease, but you can do it by hand:"),
+    make("ul", { class: "names" }, leased.filter(may.write).map(row)));
+}
+
 /** The server has put the deletes first. */
 function planView(plan) {
   const { changes, counts, unseen } = plan;
   return [
     sum(counts) > changes.length && make("p", {}, `These are the first ${count(changes.length)}.`),
-    changes.length > 0 && make("ul", { class: "plan", "aria-label": "Keys. The arrow keys move between them", onkeydown: moveInList },
+    changes.length > 0 && make("ul", { class: "plan", "aria-label": "Keys. The arrow keys move between them", onkeydown: (event) => moveInList(event, "summary") },
       changes.map((change, at) => changeView(change, changes.length <= MAX_OPEN, at === 0))),
     skippedView(plan),
     unseen > 0 && make("p", { class: "refusal" },
       `This plan leaves out ${keys(unseen)} that you may not read, or that the history no longer has.`),
   ];
-}
-
-/** The list is one stop of the tab key, however long it is. */
-function moveInList(event) {
-  const all = [...event.currentTarget.querySelectorAll("summary")];
-  const at = all.indexOf(event.target);
-  const next = at >= 0 && all[{ ArrowDown: at + 1, ArrowUp: at - 1, Home: 0, End: all.length - 1 }[event.key]];
-  if (!next) return;
-  event.preventDefault();
-  for (const each of all) each.tabIndex = each === next ? 0 : -1;
-  next.focus();
 }
 
 function changeView(change, isOpen, isFirst) {
@@ -173,5 +171,5 @@ function skippedView(plan) {
     make("ul", { class: "names" },
       skipped.map(({ key, reason }) => make("li", {}, keyText(key), make("span", { class: "quiet" }, `: ${reason}`))),
       more && make("li", { class: "quiet" }, `and ${count(sum(more))} more, which --dry-run of the command line names`)),
-    hint && make("p", { class: "quiet" }, "On the command line: ", hint, "."));
+    hint && make("p", { class: "quiet" }, "On the command line: ", withCommands(hint), "."));
 }

@@ -4,14 +4,15 @@
 import { Dialog } from "./dialog.js";
 import { button, make, table } from "./elements.js";
 import { count, duration } from "./format.js";
+import { when } from "./moments.js";
 import { nothing } from "./notices.js";
 import { part, pathLinks } from "./part.js";
 import { consult, may, send } from "./session.js";
 import { addressOf, keyText, nameText, query, valueText } from "./text.js";
 
 const PERIOD_MS = 2000;
-const COLUMNS = [["Queue", "keys"], ...["Waiting", "Oldest", "Delayed", "Claimed", "Dead"].map((state) => [state, "number"])];
-const DEAD_COLUMNS = [["Job", "words"], ["Attempts", "number"], ["Last error", "words"]];
+const COLUMNS = [["Queue", "keys"], ...["Waiting", "Oldest", "Delayed", "Claimed", "Dead", "Workers"].map((state) => [state, "number"])];
+const DEAD_COLUMNS = [["Job", "words"], ["Died"], ["Attempts", "number"], ["Last error", "words"]];
 
 export const { show, hide } = part(({ key, parameters: { dead, after } }) => (dead
   ? {
@@ -27,32 +28,40 @@ export const { show, hide } = part(({ key, parameters: { dead, after } }) => (de
       view: queues,
     }));
 
+const note = (content) => make("span", { class: "message" }, content);
 const jobs = (number) => (number === 1 ? "1 job" : `${count(number)} jobs`);
 
 function queues(answer) {
-  const row = ({ name, waiting, delayed, claimed, dead, oldest_seconds: oldestSeconds }) => ({
+  const row = ({ name, waiting, delayed, claimed, dead, workers, oldest_seconds: oldestSeconds }) => ({
     key: name,
     cells: [
       keyText(name), count(waiting), waiting ? duration(oldestSeconds) : "–", count(delayed), count(claimed),
       dead ? make("a", { href: addressOf(name, { dead: 1 }, "queues") }, count(dead)) : "0",
+      count(workers),
     ],
   });
   return [
     answer.queues.length ? table("Queues", COLUMNS, answer.queues.map(row)) : nothing(answer, "queues", "No queue has jobs here."),
     make("p", { class: "quiet" },
-      "Oldest is the longest wait of a waiting job. A queue without jobs is not listed. An address that ends like ", make("code", {}, "#queues/app"), " shows those below one path."),
+      "Oldest is the longest wait of a waiting job. Workers hold a job or wait for one. A queue with neither is not listed. ",
+      "An address that ends like ", make("code", {}, "#queues/app"), " shows those below one path."),
   ];
 }
 
 function deadJobs(name, after, answer) {
   if (!answer.jobs.length) return nothing(answer, "jobs", after ? "No further job is dead." : "This queue has no dead jobs.");
   const mayRetry = may.writePath(name);
-  const row = ({ id, attempts, error, is_claimed: isClaimed }) => ({
+  const row = ({ id, key, value, is_cut: isCut, died, attempts, error, is_error_cut: isErrorCut, is_claimed: isClaimed }) => ({
     key: id,
     cells: [
-      [nameText(id), isClaimed && make("span", { class: "message" }, "claimed by a worker")],
+      [
+        value === undefined ? "Reading …" : make("bdi", { class: "value" }, valueText(value), isCut && " …"),
+        note(make("a", { href: addressOf(key) }, nameText(id))),
+        isClaimed && note("claimed by a worker"),
+      ],
+      when(died) || "–",
       attempts ? count(attempts) : "–",
-      error ? make("bdi", { class: "value" }, valueText(error)) : "–",
+      error ? [make("bdi", { class: "value" }, valueText(error)), isErrorCut && note("Only this beginning of the error was kept.")] : "–",
       ...(mayRetry ? [!isClaimed && retryButton("Retry", { name, id })] : []),
     ],
   });

@@ -11,6 +11,7 @@ export class ValueField {
   area = make("textarea", {
     name: "value", "aria-label": "Value", rows: "14", autocomplete: "off", autocapitalize: "off", autocorrect: "off",
     spellcheck: "false", onpaste: (event) => this.#keepEnds(event.clipboardData.getData("text/plain")),
+    oninput: ({ inputType }) => inputType?.startsWith("history") && this.#followUndo(),
   });
   #choices = make("div", { class: "choices" });
   #note = make("p", { class: "quiet" });
@@ -19,6 +20,7 @@ export class ValueField {
   #attempt;
   #original; // what the textarea was filled from
   #isHex;
+  #originals = new Map(); // by the text before or after a paste that replaced all
 
   /** `attempt` calls a function, and shows its Error. */
   constructor(value, attempt) {
@@ -41,6 +43,7 @@ export class ValueField {
 
   #fill(value, isHex = !(isText(value) && value.isWellFormed())) {
     this.#original = value;
+    this.#originals.clear();
     this.#isHex = isHex;
     this.area.value = isHex ? toHex(value) : toTyped(value);
     this.area.setSelectionRange(0, 0);
@@ -50,11 +53,24 @@ export class ValueField {
     update(this.#note, isHex ? "Each byte is two hexadecimal digits." : unseenParts(value));
   }
 
-  /** The textarea turns the ends of pasted lines into LF. It does keep a byte order mark. */
+  /** A paste that replaces all is stored as pasted. The textarea turns its line ends into LF, but does keep a byte
+   * order mark. */
   #keepEnds(pasted) {
-    if (this.#isHex || this.area.value || !/[\r\n]/.test(pasted)) return;
-    this.#original = pasted.replace(/^\ufeff/, "");
-    update(this.#note, unseenParts(this.#original));
+    const { value, selectionStart, selectionEnd } = this.area;
+    if (this.#isHex || !pasted || selectionEnd - selectionStart < value.length) return;
+    this.#originals.set(value, this.#original);
+    this.#rebase(pasted.replace(/^\ufeff+/, ""));
+    this.#originals.set(pasted.replace(/\r\n?/g, "\n"), this.#original);
+  }
+
+  /** A text that comes back has its own line ends again. */
+  #followUndo() {
+    this.#rebase(this.#originals.get(this.area.value) ?? this.#original);
+  }
+
+  #rebase(original) {
+    this.#original = original;
+    if (!this.#isHex) update(this.#note, unseenParts(original));
   }
 
   #choose(isHex) {

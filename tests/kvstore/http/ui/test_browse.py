@@ -24,7 +24,7 @@ from tests.kvstore.http.ui.asking_page import Page, get
 
 @pytest.fixture(autouse=True)
 def search_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locks, "REST", 0)
+    monkeypatch.setattr(locks, "PACE", float("inf"))
 
 
 @pytest.fixture
@@ -237,6 +237,7 @@ def test_a_deleted_key_has_a_history(run):
 def test_leases_come_in_pages_with_some_of_their_keys(run, monkeypatch):
     monkeypatch.setattr(store_as_json, "PAGE_LEASES", 2)
     monkeypatch.setattr(store_as_json, "FEW_KEYS", 5)
+    monkeypatch.setattr(store_as_json, "FURTHER_KEYS", 5)
 
     async def scenario(page: Page) -> None:
         for lease, count in ((1, 0), (2, 4), (3, 6)):
@@ -292,7 +293,7 @@ def test_a_lock_shows_who_holds_it_since_when_and_who_waits(run, cluster):
 
 
 def test_an_open_page_does_not_search_all_leases_each_second(run, monkeypatch):
-    monkeypatch.setattr(locks, "REST", 1e9)
+    monkeypatch.setattr(locks, "PACE", 1e-9)
 
     async def scenario(page: Page) -> None:
         async with page.client.lock("/a"):
@@ -332,7 +333,7 @@ def test_a_lock_is_shown_with_its_contenders_and_no_other_keys(run):
     ("name", "value", "is_lock"),
     [
         ("/mail/takers", "delays", False),
-        ("/slots", "size=3", False),
+        ("/slots", "size=3", True),
         ("/shards/members", "size=8", False),
         ("/services//web%2Fhost:80", "", False),
         ("/job/schedule", "", False),

@@ -23,7 +23,7 @@ SECRET = "hush"  # is in each value, job and lock that only the admin may see
 PUBLIC = {"/metrics", "/metrics/jobs", "/livez", "/readyz", "/healthz", "/api/cluster"}
 OF_SESSION = {"/api/session", "/api/login", "/api/logout"}
 # These answer any user, with only the parts that it may see.
-FOR_ANY_USER = {"watches", "clients", "space", "users", "keys/check", "users/check"}
+FOR_ANY_USER = {"watches", "clients", "space", "users", "keys/check", "users/check", "action"}
 OTHER_SITES = [
     {"origin": "https://evil.example", "sec-fetch-site": "cross-site"},
     {"origin": "http://127.0.0.1:1", "sec-fetch-site": "same-site"},
@@ -53,6 +53,7 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
     digest = site.browser("boss").ok("plan", plan)["digest"]
     shown = [site.browser("boss").ok(f"leases/keys?id={each}")["lease"]["digest"] for each in (lease, holder)]
     dead = root.put("/top/queue/dead/jobs/100-1-a", SECRET).revision
+    site.browser("boss").ask("plan", {"action": "delete", "path": "/top"}, {"x-action-id": "1"})
     queries = {
         **dict.fromkeys(("keys", "changes", "space", "queues"), "path=/top"),
         **dict.fromkeys(("keys/value", "keys/history", "keys/download"), "key=/top/key"),
@@ -62,6 +63,7 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
         "leases/keys": f"id={holder}",
         "queues/dead": "name=/top/queue",
         "locks": "name=/locks/a",
+        "action": "id=1",
     }
     bodies = {
         "keys/check": {"key": "/top/key", "value": "{"},
@@ -72,6 +74,7 @@ def requests(world: World, site: Site) -> Iterator[Requests]:
         "leases/end": {"id": str(lease), "digest": shown[0]},
         "locks/free": {"name": "/locks/a", "token": token, "digest": shown[1]},
         **{f"jobs/{verb}": {"name": "job"} for verb in ("pause", "resume", "run")},
+        "queues/plan": {"name": "/top/queue"},
         "queues/retry": {"name": "/top/queue", "revision": dead},
         "users/check": {"leases": "7"},
         "users/limits": {"user": "ann", "leases": 7},
@@ -158,7 +161,7 @@ def test_with_the_right_to_read_alone(world: World, site: Site, requests: Reques
     writes = {
         path: each
         for path, each in posts(requests).items()
-        if path not in ("plan", "keys/check", "users/check")
+        if path not in ("plan", "queues/plan", "keys/check", "users/check")
     }
     assert_refused(world, site.browser("reader"), writes, (403, "denied"))
 

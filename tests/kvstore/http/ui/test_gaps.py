@@ -17,8 +17,8 @@ from tests.kvstore.http.served_site import Site
 
 @pytest.fixture(autouse=True)
 def read_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locks, "REST", 0)
-    monkeypatch.setattr("kvstore.http.ui.shared_readings.REST", 0)
+    monkeypatch.setattr(locks, "PACE", float("inf"))
+    monkeypatch.setattr("kvstore.http.ui.shared_readings.PACE", float("inf"))
 
 
 def site_of_heir(world: World, name: str, **rights: Any) -> Site:

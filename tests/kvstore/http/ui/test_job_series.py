@@ -119,7 +119,7 @@ def test_an_empty_queue_shows_zeros_while_a_worker_waits_and_for_a_day_after_its
     ages = [{name: age for name, age in scrape(at).items() if "oldest" in name} for at in (80_000, 8000)]
     done, idle = ({f'queue_oldest_seconds{{name="{name}"}}': 0} for name in ("/done", "/idle"))
     assert ages == [done | idle, idle]
-    assert '"queues":[]' in scrape.text("/api/queues").replace(" ", "")
+    assert '"workers": 1' in (listed := scrape.text("/api/queues")) and "/done" not in listed
 
 
 def test_a_large_store_is_searched_at_a_pace_while_known_queues_stay_fresh(world, monkeypatch):

@@ -116,6 +116,14 @@ def test_a_node_that_is_cut_off_is_not_believed_about_the_others():
     )
 
 
+@pytest.mark.parametrize("answer_seconds", [None, 0.001], ids=["the poll has failed", "it is under way"])
+def test_the_node_that_is_left_is_not_blamed_by_the_last_answers_of_stopped_ones(answer_seconds):
+    stopped = [
+        node(name, NOW - 1, leader="n2")._replace(answer_seconds=answer_seconds) for name in ("n2", "n3")
+    ]
+    assert names([node("n1", NOW, leader=None), *stopped]) == []
+
+
 def test_an_alarm_whose_cause_is_seen_to_be_over_is_not_shown():
     """A node ends its alarms some seconds later."""
     without = node("n1", NOW, alarms=(Alarm("no_leader", "n1", "", 5), Alarm("member_silent", "n3", "", 5)))

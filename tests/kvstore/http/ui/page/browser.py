@@ -20,7 +20,16 @@ from tests.harness.waiting import wait_for
 
 PROGRAM = shutil.which("chromium") or shutil.which("google-chrome")
 WAIT_SECONDS = 30.0
-_KEYS = {"Tab": 9, "Enter": 13, "Escape": 27, "End": 35, "ArrowLeft": 37, "ArrowRight": 39, "ArrowDown": 40}
+_KEYS = {
+    "Backspace": 8,
+    "Tab": 9,
+    "Enter": 13,
+    "Escape": 27,
+    "End": 35,
+    "ArrowLeft": 37,
+    "ArrowRight": 39,
+    "ArrowDown": 40,
+}
 _QUIET = ("--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic")
 # The browser expects the pipes as descriptors 3 and 4.
 _PLACE_PIPES = """

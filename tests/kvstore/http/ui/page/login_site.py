@@ -26,6 +26,7 @@ USERS = {
     "bob": {"write": "/shop"},
     "reader": {"read": "/shop"},
     "pia": {"write_prefix": "/stall/"},
+    "tim": {"write_prefix": "/team-"},
     "olga": {"write_prefix": "", "operate": True, "admin": True},
 }
 
@@ -67,17 +68,14 @@ def is_listening(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-class Person(Browser):
-    """Finds buttons by their words, and presses only those that nothing covers."""
-
-    def __init__(self) -> None:
-        # The certificate is from the tests' own authority, and cookies need no keyring.
-        super().__init__("--ignore-certificate-errors", "--password-store=basic", "--window-size=1280,800")
+class Hands:
+    """What a person does in any browser. Finds buttons by their words, and presses only those that nothing
+    covers. The browser's class has run(), wait_for(), open(), press(), insert() and copy_and_paste()."""
 
     def arrive(self, site: Site, user: str = "", part: str = "") -> None:
         """Opens the page without a session, and logs in if a user is named."""
         if self.run("location.href") != "about:blank":
-            self.call("Network.clearBrowserCookies")
+            self.clear_cookies()
             self.open("about:blank")  # what follows a "#" alone loads no page anew
             self.wait_for("location.href == 'about:blank'")
         self.open(site.address + part)
@@ -113,8 +111,7 @@ class Person(Browser):
         fill = f"(it) => (it.preventDefault(), it.clipboardData.setData('text/plain', {json.dumps(text)}))"
         self.run(f"addEventListener('copy', {fill}, {{once: true}})")
         self.run(f"document.querySelector('[name={name}]').focus()")
-        for command in ("copy", "paste"):
-            self.call("Input.dispatchKeyEvent", type="keyDown", commands=[command])
+        self.copy_and_paste()
 
     def sees(self, words: str, selector: str = "dialog[open]") -> str:
         """Waits until the element has these words, and returns all of its text."""
@@ -127,7 +124,7 @@ class Person(Browser):
         self.wait_for(f"""(() => {{
             const all = document.querySelector({scope})?.querySelectorAll('button, a, label, summary') ?? [];
             const found = [...all].find((it) => it.checkVisibility() && it.innerText == {json.dumps(label)});
-            if (!found || found.closest('[aria-busy]')) return null;
+            if (!found || (found.closest('[aria-busy]') && !found.closest('.progress'))) return null;
             found.scrollIntoView({{block: 'center', inline: 'center'}});
             const {{x, y, width, height}} = found.getClientRects()[0];
             if (!found.contains(document.elementFromPoint(x + width / 2, y + height / 2))) return null;
@@ -145,7 +142,7 @@ class Person(Browser):
             start = self.run(f"{field}.value.indexOf({json.dumps(instead_of)})")
             assert start >= 0, instead_of
             self.run(f"{field}.setSelectionRange({start}, {start + len(instead_of)})")
-        self.call("Input.insertText", text=text)
+        self.insert(text)
 
     def save(self) -> None:
         self.click("Review")
@@ -159,3 +156,24 @@ class Person(Browser):
     def faults(self, *expected_statuses: int) -> list[str]:
         """The console tells of each refusal, too."""
         return [it for it in self.errors if not any(f"status of {each}" in it for each in expected_statuses)]
+
+
+class Person(Hands, Browser):
+    """Uses Chromium."""
+
+    def __init__(self) -> None:
+        # The certificate is from the tests' own authority, and cookies need no keyring.
+        super().__init__("--ignore-certificate-errors", "--password-store=basic", "--window-size=1280,800")
+
+    def clear_cookies(self) -> None:
+        self.call("Network.clearBrowserCookies")
+
+    def insert(self, text: str) -> None:
+        self.call("Input.insertText", text=text)
+
+    def copy_and_paste(self) -> None:
+        for command in ("copy", "paste"):
+            self.call("Input.dispatchKeyEvent", type="keyDown", commands=[command])
+
+    def undo_typing(self) -> None:
+        self.call("Input.dispatchKeyEvent", type="keyDown", commands=["undo"])

@@ -28,3 +28,8 @@ def rows_of(browser: Browser, caption: str) -> list[list[str]]:
     rows = f"[...document.querySelectorAll('[aria-label=\"{caption}\"] tbody tr')]"
     browser.wait_for(f"{rows}.length")
     return browser.run(f"{rows}.map((row) => [...row.cells].map((cell) => cell.innerText))")
+
+
+def is_in_sight(selector: str) -> str:
+    place = f"document.querySelector({selector!r})?.getBoundingClientRect()"
+    return f"((it) => it?.top >= -1 && it.top < innerHeight - 20 && it.right <= innerWidth)({place})"

@@ -21,6 +21,7 @@ class PretendedObserver:
 
     def __init__(self) -> None:
         self.cluster: Callable[[float], PretendedCluster] = all_well
+        self.watched_since: float | None = None
 
     async def attend(self) -> None:
         seen = self.cluster(time.time())

@@ -22,7 +22,7 @@ from kvstore.http.server import serve
 from kvstore.http.ui.changes_as_json import changes_routes
 from kvstore.http.ui.download import download_routes
 from kvstore.http.ui.job_finder import Finder
-from kvstore.http.ui.jobs import jobs_routes
+from kvstore.http.ui.jobs import jobs_readings, jobs_routes
 from kvstore.http.ui.overview_data import overview
 from kvstore.http.ui.own_rights import OwnRights
 from kvstore.http.ui.request_protection import Protection
@@ -100,7 +100,7 @@ class StoreServer:
             *store_routes(client, self, user=user),
             *changes_routes(client, user=user),
             *download_routes(client),
-            *jobs_routes(client, Finder(client, OwnRights(client, user))),
+            *jobs_routes(jobs_readings(client, Finder(client, OwnRights(client, user)))),
             *usage_routes(client, self, user=user),
             page,
         ]

@@ -389,7 +389,7 @@ def test_a_user_with_a_prefix_uses_the_parts_for_paths(site, person):
         person.click(part, "nav")
         assert "may not" not in person.sees(words, "main")
     person.go("jobs/stall")
-    assert "may not" not in person.sees("below another path", "main")
+    assert "may not" not in person.sees("There is no job here", "main")
     person.go("changes/")
     person.click("/stall/", "main")
     assert "not-for-pia" not in person.sees("/stall/pias/price", "main")

@@ -4,12 +4,7 @@ from __future__ import annotations
 
 from kvstore.client import Operation
 from kvstore.recipes import Jobs, ReadLock, Schedule
-from tests.kvstore.http.ui.page.looking import rows_of
-
-
-def is_in_sight(selector: str) -> str:
-    place = f"document.querySelector({selector!r})?.getBoundingClientRect()"
-    return f"((it) => it?.top >= -1 && it.top < innerHeight - 20 && it.right <= innerWidth)({place})"
+from tests.kvstore.http.ui.page.looking import is_in_sight, rows_of
 
 
 def test_a_save_while_offline_is_known_not_to_have_been_sent(site, ann):

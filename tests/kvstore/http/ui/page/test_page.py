@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from kvstore.client.results import Alarm
 from kvstore.http.monitor.observation_types import Happening
 from tests.kvstore.http.ui.page.browser import Browser
+from tests.kvstore.http.ui.page.looking import rows_of
 from tests.kvstore.http.ui.page.page_server import PageServer
 from tests.kvstore.http.ui.page.pretended_clusters import (
     CLUSTERS,
@@ -165,6 +167,16 @@ def test_faint_text_is_found(page):
     shown = page(all_well)
     shown.run("document.querySelector('h1').style.color = '#999'")
     assert [text for text, *_ in shown.run(FAINT)] == ["All is well"]
+
+
+def test_the_last_hour_says_since_when_the_server_has_watched(page, server, monkeypatch):
+    since = time.time() - 90
+    led = Happening("leader", "n1", "term 7", since)
+    monkeypatch.setattr(server.observer, "watched_since", since)
+    shown = page(lambda now: PretendedCluster([node("n1", now)], [led]))
+    [[began, _, lasted]] = rows_of(shown, "What happened in the last hour")
+    assert began.startswith("before ") and lasted.startswith("at least ")
+    assert "has watched only since" in shown.run("document.body.innerText")
 
 
 def test_a_screen_reader_finds_landmarks_headings_and_headers_of_tables(page):

@@ -2,28 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
-
 from kvstore.client import Operation
 from kvstore.protocol.recipes import IDLE_LEASES
 from kvstore.recipes import Queue, RateLimit
 from tests.kvstore.http.ui.page.looking import MARKUP, rows_of
 
 IS_ASKED = "document.activeElement.validity.valueMissing"  # the form has led to a box that is not ticked
-
-
-@pytest.mark.parametrize(("beside", "way"), [("", "typed"), ("/shop/db", "pasted")])
-def test_a_whole_path_takes_the_place_of_the_proposed_beginning(site, olga, beside, way):
-    key = f"/shop/db/{way}"
-    olga.go(f"keys{beside}")
-    olga.click("New key")
-    if way == "pasted":
-        olga.paste("key", key)
-    for letter in key if way == "typed" else "":
-        olga.call("Input.insertText", text=letter)
-    olga.type("value", "1")
-    olga.save()
-    assert site.root.get(key).value == b"1"
 
 
 def test_the_review_asks_about_a_name_with_an_empty_part(site, ann):
@@ -53,16 +37,17 @@ def test_the_review_asks_about_a_name_outside_the_folder_of_the_dialog(site, olg
     assert site.root.delete("/url").deleted == 1
 
 
-@pytest.mark.parametrize(("text", "ends"), [("a\r\nb\r\n", "CRLF"), ("\ufeffa\r\nb\nc", "CRLF and LF")])
-def test_a_paste_into_an_empty_field_keeps_its_line_ends_and_the_review_names_them(site, ann, text, ends):
+def test_a_new_key_that_meets_its_value_with_a_ttl_is_a_conflict(site, ann):
+    site.root.put("/shop/switch", "on", ttl_seconds=3000)
     ann.click("New key")
-    ann.type("key", f"/shop/{ends}")
-    ann.paste("value", text)
+    ann.type("key", "/shop/switch")
+    ann.type("value", "on")
     ann.click("Review")
-    review = ann.sees("The value has")
     ann.click("Save")
+    assert "Their version has a TTL" in ann.sees("exists already")
+    ann.click("Save mine without a TTL")
     ann.sees("Saved", "#result")
-    assert site.root.get(f"/shop/{ends}").value == text.encode() and f"Line ends: {ends}" in review
+    assert site.root.get("/shop/switch").lease == 0
 
 
 def test_a_key_whose_ttl_has_run_out_becomes_permanent_only_on_purpose(site, ann):
@@ -172,21 +157,23 @@ def test_dead_jobs_are_shown_with_their_errors_and_retried(site, ann):
         queue.take().fail(MARKUP)
     queue.put("later", delay_seconds=3600)
     ann.click("Queues")
-    assert rows_of(ann, "Queues") == [["/shop/mail", "0", "–", "1", "0", "3"]]
+    assert rows_of(ann, "Queues") == [["/shop/mail", "0", "–", "1", "0", "3", "0"]]
     ann.click("3")
-    assert rows_of(ann, "Dead jobs")[0] == [first, "1", MARKUP, "Retry"]
+    job, died, *others = rows_of(ann, "Dead jobs")[0]
+    assert (job, others) == (f"a\n{first}", ["1", MARKUP, "Retry"]) and died.endswith("ago")
     ann.click("Retry", f"[data-key='{first}']")
     ann.click("Retry")
     ann.sees("Retried 1 job.", "#result")
     with queue.dead.take():
         ann.sees("claimed by a worker", "main")
         ann.click("Retry all")
-        ann.click("Retry all")
+        assert "Left out: 1 job" in ann.sees("1 job goes back")
+        ann.click("Retry 1 job")
         assert f"{held} is claimed" in ann.sees("Retried 1 job. Not retried: 1 job.")
         ann.click("Close")
         ann.click("Queues")
         [[name, waiting, oldest, *others]] = rows_of(ann, "Queues")
-        assert (name, waiting, others) == ("/shop/mail", "2", ["1", "0", "1"]) and oldest.endswith(
+        assert (name, waiting, others) == ("/shop/mail", "2", ["1", "0", "1", "0"]) and oldest.endswith(
             ("s", "min")
         )
     assert ann.run("document.images.length") == 0

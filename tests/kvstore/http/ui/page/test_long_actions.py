@@ -1,0 +1,93 @@
+"""Long actions show their progress and their true result: in a browser, and through nginx with HTTPS."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from kvstore.recipes import Queue
+from kvstore.testing.ports import free_ports
+from tests.harness.waiting import wait_for
+from tests.kvstore.http.ui.held_writes import hold_writes
+from tests.kvstore.http.ui.page.login_site import SERVER, Site, is_listening
+from tests.project.tree import ROOT
+
+NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
+
+
+@contextmanager
+def nginx(directory: Path, port: int, upstream_port: int) -> Iterator[None]:
+    """Has the block that the manual gives."""
+    [location] = re.findall(r"```nginx\n(.*?)```", (ROOT / "docs/security.md").read_text(), re.DOTALL)
+    folders = "".join(
+        f"{each}_temp_path {each};" for each in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    )
+    (directory / "nginx.conf").write_text(
+        "daemon off; master_process off; pid nginx.pid; events {} "
+        f"http {{ access_log off; {folders} server {{"
+        f"listen 127.0.0.1:{port} ssl; ssl_certificate {SERVER}.pem; ssl_certificate_key {SERVER}.key;"
+        f"{location.replace('7309', str(upstream_port))} }} }}"
+    )
+    with subprocess.Popen([NGINX, "-p", directory, "-c", "nginx.conf", "-e", "stderr"]) as process:
+        try:
+            wait_for(lambda: is_listening(port))
+            yield
+        finally:
+            process.kill()
+
+
+@pytest.mark.skipif(not NGINX, reason="needs nginx")
+def test_a_delete_behind_nginx_outlasts_a_lost_connection_and_a_reload(world, person, tmp_path, monkeypatch):
+    root, go_on, [port] = world.root, hold_writes(monkeypatch), free_ports(1)
+    for name in "abc":
+        root.put(f"/app/many/{name}", "")
+    with world.site(proxies=["127.0.0.1"], needs_https=True) as served:
+        with nginx(tmp_path, port, served.port):
+            person.arrive(Site(f"https://127.0.0.1:{port}/assent/", root), "ann", "#keys/app/many")
+            person.click("Delete the path")
+            person.click("Delete 3 keys")
+            person.sees("1 of 3 are done")
+            person.press("Escape")
+            assert person.labels("dialog[open] button") == [] and person.labels("dialog[open] h2")
+        person.sees("This page keeps asking")
+        with nginx(tmp_path, port, served.port):
+            person.wait_for("!document.querySelector('dialog .refusal')")
+            person.call("Page.reload")
+            person.sees("Your last change")
+            person.sees("1 of 3 are done")
+            go_on.set()
+            person.sees("Deleted 3 keys in 3 revisions", "#result")
+            person.click("Undo", "#result")
+            person.click("Undo 3 changes")
+            person.sees("Undid 3 changes", "#result")
+    assert root.usage("/app/many").keys == 3
+
+
+def test_retry_all_counts_first_shows_progress_and_is_made_once_if_it_is_sent_again(
+    world, person, monkeypatch
+):
+    queue = Queue(world.root, "/app/letters/dead")  # it only looks like the dead jobs of /app/letters
+    queue.put("a", "b", "c")
+    go_on = hold_writes(monkeypatch)
+    with world.site() as served:
+        person.arrive(
+            Site(f"http://127.0.0.1:{served.port}/", world.root), "ann", "#queues/app/letters?dead=1"
+        )
+        person.click("Retry all")
+        assert "/app/letters has no other key" in person.sees("3 jobs go back")
+        person.click("Retry 3 jobs")
+        person.sees("2 of 3 are done")
+        person.run("window.realFetch = fetch; window.fetch = () => Promise.reject(new Error())")
+        person.click("Stop waiting")
+        person.sees("may have been made, or still go on")
+        go_on.set()
+        wait_for(lambda: queue.counts().free == 0)
+        person.run("window.fetch = realFetch")
+        person.click("Retry 3 jobs")
+        person.sees("Retried 3 jobs.", "#result")
