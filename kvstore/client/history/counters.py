@@ -20,6 +20,8 @@ from kvstore.client.steps import Steps
 from kvstore.errors import Compacted
 from kvstore.protocol.recipes import MAX_DIGITS
 
+type Last = Mapping[bytes, tuple[int, Stamp | None]]  # the revision and stamp of each key's last change
+
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % MAX_DIGITS)
 
 
@@ -30,26 +32,32 @@ def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
     return {each for each, stamp in zip(numbers, stamps, strict=True) if stamp and stamp.is_addition}
 
 
-def set_back_steps(changes: list[KeyChange]) -> Steps[set[bytes]]:
+def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
     """Returns the keys of the counters whose additions these planned changes would lose."""
-    pairs = [(each.before, each.after) for each in changes if each.before]
-    sums = yield from sums_steps(record for pair in pairs for record in pair)
-    return {now.key for now, then in pairs if _loses_additions(now, then, sums)}
+    found, doubtful = set(), []
+    for key, now, then, *_ in changes:
+        if now is None:
+            continue
+        stamp = last[key][1]
+        if stamp and stamp.is_addition:
+            # One that has begun anew after a mistaken delete needs its higher number back.
+            if not (then and now.create_revision != then.create_revision and _is_lower(now, then)):
+                found.add(key)
+        elif then and not _is_next(then, now) and _is_lower(then, now):
+            doubtful.append(then)  # additions may have come before the last put
+    return found | {each.key for each in (yield from sums_steps(doubtful))}
 
 
-def _loses_additions(now: KeyValue, then: KeyValue | None, sums: set[KeyValue]) -> bool:
-    if then is None or not (_NUMBER.fullmatch(now.value) and _NUMBER.fullmatch(then.value)):
-        return now in sums
-    is_lowered = int(then.value) < int(now.value)
-    if now.create_revision != then.create_revision:  # it was deleted, and has begun anew or was brought back
-        return is_lowered and (now in sums or then in sums)
-    # A single put is a mistake to take back. Before a later one, there may have been additions.
-    return now in sums or (then in sums and is_lowered and now.version > then.version + 1)
+def _is_next(earlier: KeyValue, later: KeyValue) -> bool:
+    return (earlier.create_revision, earlier.version + 1) == (later.create_revision, later.version)
 
 
-def with_last_numbers_steps(
-    keys: Keys, changes: list[KeyChange], last: Mapping[bytes, tuple[int, Stamp | None]]
-) -> Steps[list[KeyChange]]:
+def _is_lower(one: KeyValue, other: KeyValue) -> bool:
+    are_numbers = _NUMBER.fullmatch(one.value) and _NUMBER.fullmatch(other.value)
+    return bool(are_numbers) and int(one.value) < int(other.value)
+
+
+def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) -> Steps[list[KeyChange]]:
     """Lets each deleted counter return with the number that it had in the end."""
     by_deletion: dict[int, set[bytes]] = {}
     for counter in (yield from sums_steps(each.after for each in changes if not each.before)):
@@ -68,5 +76,5 @@ def _with_number(change: KeyChange, final: KeyValue | None) -> KeyChange:
     if not (final and change.after):
         return change
     is_same_counter = final.create_revision == change.after.create_revision
-    is_further = is_same_counter or int(final.value) > int(change.after.value)
+    is_further = is_same_counter or _is_lower(change.after, final)
     return change._replace(after=final) if is_further else change

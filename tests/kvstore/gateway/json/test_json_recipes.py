@@ -6,8 +6,11 @@ from random import Random
 
 import pytest
 
+from kvstore import protocol
+from kvstore.client.history_results import decode_stamp
 from kvstore.gateway.admission.gate import Gate
 from kvstore.gateway.json import answers
+from kvstore.protocol import history
 from kvstore.protocol.recipes import OWN_LEASES
 from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
@@ -55,6 +58,15 @@ def test_a_counter_is_exact_beyond_what_a_float_holds(web):
     assert "by must be" in web.ask("add", key="/app/n", by=-(2**53))["message"]
     web.ask("put", key="/app/n", value="text")
     assert "is not of this recipe" in web.ask("add", key="/app/n")["message"]
+
+
+def test_an_addition_has_a_stamp_by_which_plans_know_a_counter(service, web):
+    versions = [
+        (b"/app/n", web.ask(op, key="/app/n", **more)["revision"])
+        for op, more in (("put", {"value": "1"}), ("add", {}))
+    ]
+    [result] = service.client(service.leading).call(protocol.READ, [history.stamps_body(versions)])
+    assert [decode_stamp(each).is_addition for each in result[2]] == [False, True]
 
 
 def test_a_put_with_a_ttl_takes_as_many_conditions_as_a_txn(service, web):
