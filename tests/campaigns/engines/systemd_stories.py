@@ -272,7 +272,7 @@ def from_the_last_release(root, lab):
     def the_old_page_installs_its_units():
         lab.pipe(["git", "archive", "--prefix=last/", LAST_RELEASE], "docker exec -i n1 tar -x -C /root")
         machine.run("cd last")
-        machine.run(old_block("-m venv"))
+        machine.run(old_block("-m venv /opt/assent"))
         make_keys(machine)
         fill_in(machine, "node.env", ASSENT_SEEDS=machine.address)
         machine.run(old_block("/etc/assent/ && systemctl enable"))
