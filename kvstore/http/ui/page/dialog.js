@@ -167,7 +167,7 @@ function progressView({ isChange, progress: [done, total], error, giveUp }) {
   const words = total ? `${count(done)} of ${count(total)} are done.` : "Working …";
   return [
     make("progress", { max: total || null, value: total ? done : null, "aria-label": "Progress" }),
-    make("p", {}, words, isChange && " The server goes on, even if you leave this page."),
+    isChange && make("p", {}, words, " The server goes on, even if you leave this page."),
     error && make("div", { class: "refusal actions" }, `${sentence(error)} This page keeps asking.`, button("Stop waiting", giveUp)),
   ];
 }

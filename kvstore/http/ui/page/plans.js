@@ -109,7 +109,7 @@ function leftOutWords(plan) {
   const total = leftOut(plan) + plan.unseen;
   const named = plan.skipped.slice(0, NAMED).map(({ key, reason }, at) => [at ? ", " : ": ", keyText(key), ` (${reason})`]);
   const rest = named.length > 0 && total > named.length && ` and ${count(total - named.length)} more`;
-  return total ? [` Left out ${total === 1 ? "is" : "are"} ${keys(total)}`, named, rest, "."] : null;
+  return total ? [` ${keys(total)} ${total === 1 ? "is" : "are"} left out`, named, rest, "."] : null;
 }
 
 function totalsView(plan) {
@@ -126,7 +126,7 @@ function totalsView(plan) {
 function olderView({ revision, keys: leased }) {
   const row = (key) => make("li", { class: "actions" }, keyText(key), button("Use the older value", () => useOlderValue(key, revision)));
   return leased.some(may.write) && make("section", {},
-    make("p", {}, "No plan writes a key that has a TTL or a lease, but you can do it by hand:"),
+    make("p", {}, "You can take back a key with a TTL or a lease by hand:"),
     make("ul", { class: "names" }, leased.filter(may.write).map(row)));
 }
 

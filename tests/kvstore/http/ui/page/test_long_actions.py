@@ -48,8 +48,9 @@ def test_a_delete_behind_nginx_outlasts_a_lost_connection_and_a_reload(world, pe
     for name in "abc":
         root.put(f"/app/many/{name}", "")
     with world.site(proxies=["127.0.0.1"], needs_https=True) as served:
+        site = Site(f"https://127.0.0.1:{port}/assent/", root)
         with nginx(tmp_path, port, served.port):
-            person.arrive(Site(f"https://127.0.0.1:{port}/assent/", root), "ann", "#keys/app/many")
+            person.arrive(site, "ann", "#keys/app/many")
             person.click("Delete the path")
             person.click("Delete 3 keys")
             person.sees("1 of 3 are done")
@@ -58,7 +59,7 @@ def test_a_delete_behind_nginx_outlasts_a_lost_connection_and_a_reload(world, pe
         person.sees("This page keeps asking")
         with nginx(tmp_path, port, served.port):
             person.wait_for("!document.querySelector('dialog .refusal')")
-            person.call("Page.reload")
+            person.load_anew(site, "#keys/app/many")
             person.sees("Your last change")
             person.sees("1 of 3 are done")
             go_on.set()

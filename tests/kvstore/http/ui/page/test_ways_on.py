@@ -23,7 +23,7 @@ def test_an_undo_names_what_it_leaves_out_in_its_totals_and_its_result(site, ann
     site.root.txn().then(*(Operation.put(f"/shop/import/{name}", "new") for name in ("a", "ttl"))).commit()
     ann.go("changes/shop/import")
     ann.click("Undo")
-    left_out = "Left out is 1 key: /shop/import/ttl (belongs to a lease)"
+    left_out = "1 key is left out: /shop/import/ttl (belongs to a lease)"
     ann.sees(left_out, "dialog .totals")
     ann.click("Undo 1 change")
     assert left_out in ann.sees("Undid 1 change", "#result")
