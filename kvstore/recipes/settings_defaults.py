@@ -6,10 +6,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from types import NoneType
-from typing import Any, ForwardRef, NamedTuple
+from typing import Any, ForwardRef, NamedTuple, get_origin
 
 from pydantic.fields import FieldInfo
-from pydantic_core import PydanticUndefined
 
 from kvstore.recipes.settings_errors import KeysConflict
 from kvstore.recipes.settings_types import is_model, members_of, places_of
@@ -80,9 +79,13 @@ def default_of(field: FieldInfo, inherited: Any, key: str) -> Default | None:
     if value is None:
         with suppress(Exception):  # a factory may need the other fields, or what the keys make needless
             value = field.get_default(call_default_factory=True)
-    if isinstance(models[0], ForwardRef):
-        if value is None or value is PydanticUndefined:
-            return None
+    if not isinstance(model := models[0], ForwardRef):
+        return (
+            Default(model, value)
+            if _is_table(value) or (get_origin(model) or model) in type(value).__mro__
+            else None
+        )
+    if _is_table(value) and value:  # keys would replace it in a dictionary, and amend it in a TypedDict
         remedy = "define it at the top of its module, or call model_rebuild() before the start"
-        raise KeysConflict(f"{key} would lose its default, since its class is unknown: {remedy}")
-    return Default(models[0], value) if _is_table(value) or models[0] in type(value).__mro__ else None
+        raise KeysConflict(f"{key} may lose its default, since its type is unknown: {remedy}")
+    return Default(type(value), value) if is_model(type(value)) else None

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from annotationlib import Format
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import MISSING, fields, is_dataclass
+from copy import copy
+from dataclasses import MISSING, dataclass, fields, is_dataclass
+from dataclasses import field as dataclass_field
 from functools import lru_cache
 from types import UnionType
 from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -12,6 +14,15 @@ from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar, Union, get_arg
 from pydantic import AliasChoices, AliasPath, BaseModel, RootModel
 from pydantic.dataclasses import is_pydantic_dataclass, rebuild_dataclass
 from pydantic.fields import FieldInfo
+
+
+@dataclass
+class Node:
+    """A key, with those below it."""
+
+    key: str
+    value: bytes | None = None
+    below: dict[str, Node] = dataclass_field(default_factory=dict)  # by segment, with its escapes
 
 
 class Place(NamedTuple):
@@ -38,19 +49,19 @@ def members_of(annotation: Any) -> list[Any]:
     if is_a(annotation, RootModel):
         return members_of(_fields_of(annotation)["root"].annotation)
     if hasattr(origin, "__value__"):
-        return members_of(_substituted(origin, get_args(annotation)))
-    if origin is not None and is_model(origin):
-        return [origin]
+        return members_of(_substituted(origin.__value__, annotation))
     for wrapped in ("__value__", "__supertype__"):  # of a type alias, and of a NewType
         if not isinstance(annotation, type) and hasattr(annotation, wrapped):
             return members_of(getattr(annotation, wrapped))
     return [Any if annotation is object or isinstance(annotation, TypeVar) else annotation]
 
 
-def _substituted(alias: Any, arguments: tuple[Any, ...]) -> Any:
-    """Returns the type that a generic alias stands for."""
-    names, value = alias.__type_params__, alias.__value__
-    given = {name: name.__default__ if name.has_default() else Any for name in names}
+def _substituted(value: Any, generic: Any) -> Any:
+    """Puts the arguments of `generic`, such as those of `Maybe[int]`, into a type of its definition."""
+    names, arguments = get_origin(generic).__parameters__, get_args(generic)
+    given = {
+        name: name.__default__ if isinstance(name, TypeVar) and name.has_default() else Any for name in names
+    }
     given.update(zip(names, arguments))
     if isinstance(value, TypeVar):
         return given.get(value, Any)
@@ -65,6 +76,7 @@ def is_a(member: Any, kind: Any) -> bool:
 
 def is_model(member: Any) -> bool:
     """Dataclasses and typed dictionaries count, too."""
+    member = get_origin(member) or member
     return is_a(member, BaseModel) or is_dataclass(member) or hasattr(member, "__required_keys__")
 
 
@@ -88,6 +100,7 @@ def item_types(members: list[Any], index: int | None) -> Iterator[Any]:
 
 
 def config_of(model: Any) -> Mapping[str, Any]:
+    model = get_origin(model) or model
     return getattr(model, "model_config", None) or getattr(model, "__pydantic_config__", None) or {}
 
 
@@ -115,6 +128,11 @@ def complete(model: Any) -> None:
 
 
 def _fields_of(model: Any) -> Mapping[str, FieldInfo]:
+    if origin := get_origin(model):
+        known = {name: copy(each) for name, each in _fields_of(origin).items()}
+        for field in known.values():
+            field.annotation = _substituted(field.annotation, model)
+        return known
     complete(model)
     if is_a(model, BaseModel) or is_pydantic_dataclass(model):
         return model.__pydantic_fields__  # type: ignore[no-any-return]

@@ -272,9 +272,24 @@ TABLE = {
         f"kvstore/recipes/{name}.py": Room(
             ("kvstore.errors", "kvstore.client", "kvstore.recipes"),
             PURE
-            | {"pydantic", "pydantic_core", "pydantic_settings", "annotationlib", "difflib", "traceback"},
+            | {
+                "pydantic",
+                "pydantic_core",
+                "pydantic_settings",
+                "annotationlib",
+                "copy",
+                "difflib",
+                "traceback",
+            },
         )
-        for name in ("settings", "settings_defaults", "settings_errors", "settings_fields", "settings_types")
+        for name in (
+            "settings",
+            "settings_defaults",
+            "settings_errors",
+            "settings_fields",
+            "settings_spellings",
+            "settings_types",
+        )
     },
     "kvstore/recipes/settings_doubts.py": Room((), PURE | {"pydantic", "datetime", "ipaddress"}),
     "kvstore/recipes/celery_beat": Room(
@@ -448,7 +463,7 @@ TABLE = {
     "kvstore/system/durable_files.py": Room(("kvstore.system.this_system",), PURE | {"os"}),
     "kvstore/base": Room(()),
     "kvstore/base/durations.py": Room((), PURE | {"datetime"}),
-    "kvstore/base/default_endpoints.py": Room((), PURE | {"os"}),
+    "kvstore/base/default_endpoints.py": Room((), PURE | {"io", "os"}),
     "kvstore/system/key_files.py": Room(
         (
             "actors.connection_permissions",

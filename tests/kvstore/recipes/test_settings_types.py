@@ -1,6 +1,6 @@
 """Types as Python 3.15 writes them, and keys in another spelling."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar, TypedDict
 
 import pydantic
@@ -131,3 +131,44 @@ def test_a_validator_still_gets_such_a_key():
             return {"time_out": int(data["Time-Out"]) * 1000}
 
     assert made(Model, {"Time-Out": "2"})[0].time_out == 2000
+
+
+@pytest.mark.parametrize("mode", ["before", "wrap"])
+def test_a_key_that_a_validator_takes_is_left_to_it_and_no_other(mode):
+    def in_seconds(cls, data, handler):
+        data.setdefault("max_age", int(data.pop("maxAge")) // 1000)
+        return handler(data)
+
+    take = in_seconds if mode == "wrap" else lambda cls, data: in_seconds(cls, data, dict)
+
+    class Model(BaseModel, extra="forbid"):
+        max_age: int = 0
+        require_tls: bool = False
+        convert = model_validator(mode=mode)(classmethod(take))
+
+    model, _ = made(Model, {"maxAge": "5000", "require-tls": "true"})
+    assert (model.max_age, model.require_tls) == (5, True)
+
+
+def test_a_key_that_was_put_aside_and_a_foreign_folder_set_nothing():
+    assert made(Server, {"_require_tls": "true", "Require-Tls/level": "1"})[0] == Server()
+
+
+def test_the_arguments_of_a_generic_dataclass_count():
+    assert read(Generic[list[str]], ..., {"db/port/0": "1"}).port == ["1"]
+
+
+def test_a_type_that_only_a_function_knows_is_that_of_its_default():
+    class Local(BaseModel):
+        host: str = "localhost"
+        port: int = 5432
+
+    @dataclass
+    class Holder:
+        db: "Local" = field(default_factory=lambda: Local(host="prod"))  # noqa: UP037
+        tags: "dict[str, Local] | None" = None  # noqa: UP037
+
+    class Model(BaseModel):
+        holder: Holder
+
+    assert made(Model, {"holder/db/port": "1"})[0].holder.db == Local(host="prod", port=1)
