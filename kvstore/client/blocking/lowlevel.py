@@ -7,6 +7,7 @@ release.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from kvstore.client.arguments import Seconds
@@ -17,6 +18,8 @@ from kvstore.errors import Compacted, Overloaded
 
 if TYPE_CHECKING:
     from kvstore.client.blocking.client import Client  # noqa: F401 - the base class names it
+    from kvstore.client.ops.paging import Pager
+    from kvstore.client.range_results import RangeResult
 
 
 class LowLevel(BaseLowLevel["Client"]):
@@ -60,6 +63,10 @@ class LowLevel(BaseLowLevel["Client"]):
                 return self.wait_for(step)
             case _:
                 return step.block()
+
+    def pages(self, pager: Pager) -> Iterator[RangeResult]:
+        """As Client.pages(), for any ranges."""
+        return self._client._pages_of(pager, None)
 
     def wait_for(self, change: Change) -> bool:
         """Carries out one step `Change`."""

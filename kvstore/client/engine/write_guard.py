@@ -6,7 +6,7 @@ May know: calls, and the file of `base/default_endpoints.py`, which says what pr
 import os
 from typing import NamedTuple
 
-from kvstore.base.default_endpoints import TEST_VARIABLE, VARIABLE, read_test_file
+from kvstore.base.default_endpoints import VARIABLE, path_of_test_file, read_test_file
 from kvstore.base.default_endpoints import endpoints_of_test as endpoints_of_test
 from kvstore.client.ops.call import CHANGES, Call
 from kvstore.errors import BadRequest
@@ -30,7 +30,7 @@ class WriteGuard(NamedTuple):
 
 def guard_of_default(endpoints: list[str]) -> WriteGuard | None:
     """Returns None outside pytest, and if the running test has itself named a cluster in the environment."""
-    if not (path := os.environ.get(TEST_VARIABLE)):
+    if not (path := path_of_test_file()):
         return None
     lines = read_test_file(path)
     is_chosen = bool(lines) and os.environ.get(VARIABLE, "") not in lines[1:]

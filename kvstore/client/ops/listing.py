@@ -36,10 +36,13 @@ def range_steps(
     keys_only, is_descending = asked.pop("keys_only", False), asked.pop("descending", False)
     asked.update(limit=0, keys_only=keys_only and sort_by != "value")
     pager = Pager([span], consistency, **asked)
-    yield from _read_on(pager, items := list[KeyValue]())
-    items.sort(key=attrgetter(_SORTED_FIELDS.get(sort_by, sort_by)), reverse=is_descending)
-    found.more = 0 < limit < len(items)
-    found.items = [each._replace(value=b"") if keys_only else each for each in items[: limit or None]]
+    field, items, count = attrgetter(_SORTED_FIELDS.get(sort_by, sort_by)), list[KeyValue](), 0
+    while (call := pager.next_call()) is not None:
+        pager.took(page := (yield call))
+        count += len(page.items)
+        items = sorted(items + page.items, key=field, reverse=is_descending)[: limit or None]
+    found.more = len(items) < count
+    found.items = [each._replace(value=b"") if keys_only else each for each in items]
     return found
 
 

@@ -186,8 +186,14 @@ def beside_a_usual_cluster(directory: Path, code: str, *options: str) -> str:
 
 GUARDED = """
 import assentd, asyncio, copy, os, pytest, subprocess, sys
+from unittest import mock
 client, awaited = assentd.Client(timeout_seconds=0.1), assentd.AsyncClient()
 OLD = dict(os.environ)
+
+@pytest.fixture(scope="session", autouse=True)
+def before_the_cluster():
+    done = subprocess.run([sys.executable, "-m", "kvstore.cli", "del", "/a"], capture_output=True, text=True)
+    assert "has not started yet" in done.stderr
 
 def is_tried(call, *arguments):
     with pytest.raises(assentd.AssentError) as caught:
@@ -206,7 +212,12 @@ def test_writes_are_refused_and_reads_are_not(assent_cluster):
         assert is_tried(given.delete, "/a")
 
 def test_another_test_is_untouched():
-    assert is_tried(client.delete, "/a")
+    with mock.patch("builtins.open", mock.mock_open(read_data="text")):
+        assert is_tried(client.delete, "/a")
+
+def test_an_environment_that_was_cleared_leads_to_the_cluster_of_the_test(assent_cluster):
+    with mock.patch.dict(os.environ, clear=True), assentd.Client() as own:
+        assert assent_cluster.endpoints[0] in repr(own)
 
 def test_a_child_with_an_old_environment_uses_the_cluster_of_the_test(assent_client):
     put = "import assentd; assentd.Client(timeout_seconds=60).put('/a', '1')"
@@ -223,7 +234,7 @@ def test_a_test_may_name_another_cluster(assent_cluster, monkeypatch):
 
 
 def test_no_write_of_a_test_with_the_fixtures_reaches_the_usual_cluster_unasked(tmp_path: Path) -> None:
-    assert "4 passed" in (said := beside_a_usual_cluster(tmp_path, GUARDED)), said
+    assert "5 passed" in (said := beside_a_usual_cluster(tmp_path, GUARDED)), said
 
 
 def test_a_client_that_a_test_makes_uses_the_cluster_of_the_tests_unless_it_names_another(tmp_path: Path):

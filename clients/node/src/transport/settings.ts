@@ -1,6 +1,6 @@
 // Finds the endpoints and keys of a client, in the same order as the Python client.
 
-import { constants, existsSync, readFileSync, statSync } from "node:fs";
+import { constants, readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import { parse } from "smol-toml";
 import { demand } from "../checks.js";
@@ -43,17 +43,39 @@ export function readKeys(path: string): Keys {
   throw new AssentError("keys_unusable", `${path} ${problem}. Name root.key, or a file from \`assent user add\``);
 }
 
-/** The cluster of a running test of the pytest plugin, if this process would use the usual one. */
-function endpointsOfTest(): string | undefined {
-  const path = process.env.PYTEST_ASSENT_FILE;
-  if (!path || !existsSync(path)) return;
-  const [own, ...usual] = readFileSync(path, "utf8").split("\n");
-  return usual.includes(process.env.ASSENT_ENDPOINTS ?? "") ? own : undefined;
+/** The file in which the pytest plugin names the running test's cluster, and then the usual ones. */
+function readTestFile(path: string | undefined): string[] {
+  try {
+    return path ? readFileSync(path, "utf8").split("\n") : [];
+  } catch {
+    return []; // between tests
+  }
 }
 
-export function readSettings(options: ConnectOptions): { endpoints: string[]; keys: Keys | undefined } {
-  const ofTest = (options.endpoints ?? options.keys) === undefined && endpointsOfTest();
-  if (ofTest) return readSettings({ endpoints: ofTest, keys: "" });
+export interface Settings {
+  endpoints: string[];
+  keys: Keys | undefined;
+  /** Throws if a write would reach the usual cluster during a test with the plugin's fixtures. */
+  guardWrite?: () => void;
+}
+
+export function readSettings(options: ConnectOptions): Settings {
+  const path = options.endpoints === undefined ? process.env.PYTEST_ASSENT_FILE : undefined;
+  const [ofTest, ...usual] = readTestFile(path);
+  const isUsual = usual.includes(process.env.ASSENT_ENDPOINTS ?? "");
+  if (ofTest && isUsual && options.keys === undefined) return settingsOf({ endpoints: ofTest, keys: "" });
+  const settings = settingsOf(options);
+  if (!path || (usual.length && !isUsual)) return settings;
+  const guardWrite = () => {
+    const [own] = readTestFile(path);
+    if (own === undefined || settings.endpoints.some((each) => own.split(",").includes(each))) return;
+    const found = `the running test uses assent_cluster, but this client would write to ${settings.endpoints}`;
+    throw new AssentError("bad_request", `${found}. Set assent_set_endpoints for pytest, or pass endpoints`);
+  };
+  return { ...settings, guardWrite };
+}
+
+function settingsOf(options: ConnectOptions): Settings {
   const path = options.keys ?? process.env.ASSENT_KEYS ?? "";
   demand(typeof path === "string" && !path.includes("\n"), "keys must be the path of a key file");
   const keys = path ? readKeys(resolve(path)) : undefined;
