@@ -11,6 +11,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from kvstore.client.history.list_items import is_repair
+from kvstore.client.history.log import log_steps
 from kvstore.client.history.past import records_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history.stamps import stamps_steps
@@ -23,6 +25,7 @@ from kvstore.protocol.recipes import MAX_DIGITS
 type Last = Mapping[bytes, tuple[int, Stamp | None]]  # the revision and stamp of each key's last change
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % MAX_DIGITS)
+_RECENT_CHANGES: Final = 8  # room for a few mistakes, and their repairs
 
 
 def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
@@ -30,6 +33,18 @@ def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
     numbers = [each for each in records if each and _NUMBER.fullmatch(each.value)]
     stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in numbers])
     return {each for each, stamp in zip(numbers, stamps, strict=True) if stamp and stamp.is_addition}
+
+
+def restored_sums_steps(records: Iterable[KeyValue]) -> Steps[set[bytes]]:
+    """Returns the keys of those that are counters, although a plan has written them last."""
+    numbers, found = [each for each in records if _NUMBER.fullmatch(each.value)], set()
+    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in numbers])
+    for number, stamp in zip(numbers, stamps, strict=True):
+        if stamp and is_repair(stamp):
+            log = yield from log_steps(Keys(number.key, "key"), None, None, "", _RECENT_CHANGES, values=False)
+            if any(each.stamp and each.stamp.is_addition for each in log.entries):
+                found.add(number.key)
+    return found
 
 
 def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:

@@ -652,6 +652,17 @@ def test_an_import_of_an_export_repeats_no_job_and_no_number(desk, option):
     assert (mails.length(), numbers.value()) == (1, 2 if option == "--if-absent" else 1)
 
 
+def test_a_counter_that_an_undo_has_brought_back_is_still_one(desk):
+    numbers = Counter(desk.client, f"{desk.path}/numbers")
+    numbers.add(3)
+    desk.put("limit", "3")
+    desk(f"undo {desk.client.delete_tree(desk.path).revision} -y")
+    typed = "import - --format yaml --prefix ~"
+    desk(typed, data="numbers: 1", expect=exit_codes.BAD_TREE)
+    desk(typed, data="limit: 1")
+    assert numbers.add() == 4
+
+
 def test_a_replacing_import_deletes_no_job_and_no_counter_unasked(desk):
     Queue(desk.client, f"{desk.path}/mails").put("pay Ann")
     Counter(desk.client, f"{desk.path}/numbers").add()
