@@ -13,17 +13,21 @@ from typing import Any, Final
 from kvstore.errors import TreeError
 
 _CUT_OR_COMPUTED: Final = re.compile(r"""[;#"'&|^]|\$\{|^[\s~!]|^\(.*\)$|\s\\?$""")
+# PHP stops reading the file at these. It never gets one with the versions or references of Python's tools.
+_ENDS_PHP: Final = re.compile(r"[=!~()]|\$$|(?i:(?<!\S)(?:yes|no|on|off|true|false|none|null)(?!\S))")
+_OF_PYTHON: Final = re.compile(r"\n|%\(\w+\)s|^[<>=~]= ?[0-9]")
 _COLOR: Final = re.compile(r"#(?:[0-9a-fA-F]{3,4}){1,2}")
 # PHP's level of errors is meant to be computed.
 _ERROR_LEVEL: Final = re.compile(r"[\s~(]*+E_[A-Z_]++[\s)]*+(?:[&|^][\s~(]*+E_[A-Z_]++[\s)]*+)*+")
-_ONE_WORD: Final = re.compile(r"(?!(?i:none)$)[\w./:@%,+-]*")  # PHP reads a bare None as empty
+_ONE_WORD: Final = re.compile(r"(?!(?i:none|null)$)[\w./:@%,+-]*")  # PHP reads these two as empty
 _CHANGED_IN_DOUBLE_QUOTES: Final = re.compile(r'"|\$\{|\$$|\\(?:[\\$]|$)')
 _MAX_NAMED: Final = 10
 
 
 def refuse_doubtful(values: Mapping[str, str]) -> None:
     """Takes the values by their paths. Raises TreeError if readers differ about some."""
-    doubtful = [path for path, value in values.items() if _is_doubtful(value)]
+    may_be_php = not any(map(_OF_PYTHON.search, values.values()))
+    doubtful = [path for path, value in values.items() if _is_doubtful(value, may_be_php)]
     if doubtful:
         more = f" and {len(doubtful) - _MAX_NAMED} more" if doubtful[_MAX_NAMED:] else ""
         raise TreeError(
@@ -33,10 +37,11 @@ def refuse_doubtful(values: Mapping[str, str]) -> None:
         )
 
 
-def _is_doubtful(value: str) -> bool:
+def _is_doubtful(value: str, may_be_php: bool) -> bool:
     """Only programs like configparser read several lines at all."""
     is_meant = "\n" in value or _COLOR.fullmatch(value) or _ERROR_LEVEL.fullmatch(value)
-    return not is_meant and bool(_CUT_OR_COMPUTED.search(value))
+    ends_php = may_be_php and not value.isalpha() and _ENDS_PHP.search(value)
+    return not is_meant and bool(ends_php or _CUT_OR_COMPUTED.search(value))
 
 
 def with_quotes(content: Any) -> Any:

@@ -14,6 +14,9 @@ from kvstore.errors import TreeError
 
 # In these tables of tsconfig.json and package.json, the longest match decides.
 _UNORDERED: Final = (("compilerOptions", "paths"), ("exports",), ("imports",), ("typesVersions",))
+# Of these, wherever they stand, all rules that match hold.
+_CUMULATIVE: Final = re.compile(r"lint-staged|(?:extend-)?per-file-ignores|\w+\.(?:watcherE|e)xclude")
+_OF_MYPY: Final = re.compile(r"mypy-[\w.]+\*")  # the longer name wins
 _MAX_RULES: Final = 1000  # a larger table is data, which nobody has put in order
 
 
@@ -22,7 +25,11 @@ def check_order(tree: Tree) -> None:
     pending: list[tuple[tuple[str, ...], Any]] = [((), tree)]
     while pending:
         path, node = pending.pop()
-        if not isinstance(node, (dict, list)) or path in _UNORDERED:
+        if (
+            not isinstance(node, (dict, list))
+            or path in _UNORDERED
+            or (path and _CUMULATIVE.fullmatch(path[-1]))
+        ):
             continue
         if isinstance(node, dict) and (pair := _swapped(node)):
             raise TreeError(
@@ -41,8 +48,8 @@ def _swapped(table: dict[str, Any]) -> tuple[str, str] | None:
     if not 1 < len(globs) <= _MAX_RULES:
         return None
     places = {name: place for place, name in enumerate(globs)}
-    keys = {name: segment_of(name) + "/" * isinstance(table[name], (dict, list)) for name in globs}
-    for wide in (name for name in globs if "*" in name):
+    keys = {name: segment_of(name) for name in globs}
+    for wide in (name for name in globs if "*" in name and not _OF_MYPY.fullmatch(name)):
         covers = re.compile(fnmatch.translate(re.sub(r"[\[?]", r"[\g<0>]", globs[wide]))).match
         for name, glob in globs.items():
             is_swapped = (places[name] < places[wide]) != (keys[name] < keys[wide])

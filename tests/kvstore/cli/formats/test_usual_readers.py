@@ -90,8 +90,14 @@ CUT_OR_COMPUTED = [
     "${A}",
     "a#b",
     " a",
+    "mysql:host=db",
+    "Secret!23",
+    "pa~ss",
+    "Shop (EU)",
+    "x$",
+    "No reply",
 ]
-PLAIN = ["true", "off", "50%", "%(a)s", "#fff", "C:\\temp", "Tea, please!", ">=3.8", "E_ALL & ~E_NOTICE", ""]
+PLAIN = ["true", "off", "50%", "%(a)s", "#fff", "C:\\temp", "Tea, please", ">=3.8", "E_ALL & ~E_NOTICE", ""]
 
 
 @pytest.mark.parametrize("value", CUT_OR_COMPUTED)
@@ -106,11 +112,15 @@ def test_other_values_of_ini_need_none(value):
     assert dump({"a": value}, "ini") == f"a = {value}\n".encode()
 
 
+def test_a_file_that_php_cannot_read_anyway_may_have_what_only_php_stumbles_over():
+    assert dump({"a": "x=1 (no)", "b": "one\ntwo"}, "ini").startswith(b"a = x=1 (no)\n")
+
+
 @pytest.mark.skipif(not shutil.which("php"), reason="needs PHP")
 def test_php_reads_ini_with_added_quotes():
     table = {}
     for number, value in enumerate(
-        [*CUT_OR_COMPUTED, *(a + b for a in SIGNS for b in SIGNS), "None", "no way"]
+        [*CUT_OR_COMPUTED, *(a + b for a in SIGNS for b in SIGNS), "None", "null", "no way"]
     ):
         with suppress(TreeError):
             dump({"a": value}, "ini", quotes="add")
@@ -141,6 +151,7 @@ def test_a_file_with_quotes_comes_back_without_a_word(taken, given):
     [
         ("properties", "a=1\n#---\nspring.config.activate.on-profile=dev\nb=2", "2 documents.* lines 1, 3"),
         ("properties", "a=1\n!--- \nspring.config.activate.on-profile=dev\na=2", "2 documents"),
+        ("properties", "a=1\n#---\nspring.profiles=dev\nb=2", "2 documents"),
         ("env", r'HASH="\$2b\$12"', "line 1: programs differ about a"),
         ("ini", "[s]\nrun=/shop \\\n--port=80", "line 2: does .* continue"),
         ("ini", "[s]\nrun=\\\n/shop --port=80", "line 2: does .* continue"),
@@ -197,7 +208,17 @@ def test_rules_that_sorting_would_swap_need_an_option(format_name, text):
         {"*.py": "ruff", "*.js": "biome"},
         {"*": "all", "*.py": "ruff"},
         {"*.py": "same", "*": "same"},
+        {"*": {"indent_size": 2}, "*.md": {"indent_size": 4}},
+        {"lint-staged": {"*.js": "biome", "*": "prettier"}},
+        {"tool": {"ruff": {"per-file-ignores": {"tests/*.py": ["D"], "tests/*": ["S"]}}}},
+        {"mypy-shop.tests.*": {"strict": 0}, "mypy-shop.*": {"strict": 1}},
     ],
 )
 def test_other_patterns_pass(tree):
     assert "order" not in take(FakeCluster(), json.dumps(tree), "json")
+
+
+def test_an_export_has_a_name_before_those_that_begin_with_it():
+    cluster, text = FakeCluster(), "[*]\nsize = 2\n\n[*.md]\nsize = 4\n"
+    take(cluster, text, "ini")
+    assert run(cluster, "export", "/p", "--format", "ini").stdout == text

@@ -288,4 +288,4 @@ def test_a_path_needs_no_slash_if_its_user_may_not_read_the_other_spelling() -> 
 
 def test_a_file_of_variables_with_levels_keeps_the_spelling_of_its_top(store: Store) -> None:
     store.take("{TF_VAR_region: a, db: {host: b}}", "yaml")
-    assert store.give("env").split() == ["TF_VAR_REGION=a", "TF_VAR_region=a", "DB_HOST=b"]
+    assert store.give("env").split() == ["DB_HOST=b", "TF_VAR_REGION=a", "TF_VAR_region=a"]
