@@ -81,6 +81,7 @@ class Outcomes:
             log.exception("event=action_failed")
             text = "the server has met a defect, which its log names. The change may have been made"
             answer = failure(Refusal(500, "defect", text, may_be_made=True))
+        answer.headers["x-action-id"] = key[1]  # a refusal without it says nothing about an earlier request
         del self._running[key]
         self._ended[key] = answer, asyncio.get_running_loop().call_later(KEPT_SECONDS, self._drop, key)
         self._ended_bytes += len(answer.body) + _ENTRY_BYTES

@@ -6,7 +6,7 @@
 import { button, make, update } from "./elements.js";
 import { count } from "./format.js";
 import { refusal, sentence } from "./notices.js";
-import { beginAnew, whenActionBegins } from "./outcome.js";
+import { beginAnew, EARLIER, whenActionBegins } from "./outcome.js";
 import { onSession, session } from "./session.js";
 
 const FINAL = ["bad", "denied", "gone"]; // reasons of refusals that another attempt would meet again
@@ -99,7 +99,8 @@ export class Dialog {
       await run();
     } catch (error) {
       this.#mayBeSaved ||= Boolean(error.mayBeMade);
-      const ended = { message: "your session had ended, so nothing was changed. You can try again now" };
+      const effect = this.#mayBeSaved ? `. ${EARLIER}` : ", so nothing was changed";
+      const ended = { message: `your session had ended${effect}. You can try again now` };
       update(this.#trouble, refusal(error.reason === "login" ? ended : error));
     }
     this.#isBusy = false;

@@ -1,6 +1,7 @@
 /* Sends an action, and follows it to its result. The server owns the action, and knows it by an id from here. So a
  * lost connection or a reload loses no result, and a repeated request is carried out once. */
 
+import { sentence } from "./notices.js";
 import { ask, post, refusalOf, requireServer } from "./server.js";
 import { query } from "./text.js";
 
@@ -8,6 +9,7 @@ const PAUSE_MS = 1000; // after a question that has failed
 const ANSWER_MS = 20_000; // the server computes for seconds on end while it makes the largest plans
 const KEPT_MS = 3_600_000; // as long as the server keeps a result
 const STORED = "assent-change"; // {id, user, path} of the change that this tab waits for. It has no key or value.
+export const EARLIER = "An earlier attempt may have been made";
 let doubtful = null; // {id, request} of the last change, if nobody knows its outcome
 let newWatcher = () => () => {};
 
@@ -40,11 +42,13 @@ export async function perform(path, body, { csrf, user }, isChange) {
   };
   try {
     const result = await follow(id, begin, isChange, show);
-    if (isChange) doubtful = null;
+    if (doubtful?.id === id) doubtful = null;
     return result;
   } catch (error) {
-    if (isChange && error.isUnknown) doubtful = { id, request };
-    else if (isChange && error.answer) doubtful = null;
+    if (!isChange) throw error;
+    if (error.isUnknown) doubtful = { id, request };
+    else if (error.isOutcome && doubtful?.id === id) doubtful = null;
+    else if (doubtful) Object.assign(error, { mayBeMade: true, message: `${sentence(error)} ${EARLIER}` });
     throw error;
   }
 }
@@ -64,7 +68,7 @@ async function follow(id, begin, isChange, show) {
       const state = { isChange, progress: answer.progress };
       show(state);
       const next = await lookPatiently(id, state, show);
-      if (next.status >= 400) throw refusalOf(next.answer, next.status);
+      if (next.status >= 400) throw Object.assign(refusalOf(next.answer, next.status), { isOutcome: true });
       ({ answer } = next);
     }
     return answer;

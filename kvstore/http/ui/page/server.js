@@ -19,7 +19,8 @@ export function whenLoginIsAsked(listener) {
 
 /** Returns what `api/…` answers. Throws an Error that says in words why there is no answer.
  *
- * If the server refuses, the Error has its `answer`, and the code of its `reason`. */
+ * If the server refuses, the Error has its `answer`, and the code of its `reason`. It `isOutcome` if an action has
+ * ended so, and not if the request was turned away before it reached its action. */
 export function ask(path, timeoutMs = TIMEOUT_MS) {
   return request(path, { signal: AbortSignal.timeout(timeoutMs) });
 }
@@ -65,7 +66,7 @@ async function request(path, options) {
   isSilent = false;
   if (response.ok) return answer;
   if (answer?.reason === "login") await onLoginAsked();
-  throw refusalOf(answer, response.status);
+  throw Object.assign(refusalOf(answer, response.status), { isOutcome: response.headers.has("x-action-id") });
 }
 
 /** Asks again and again. Returns {now, stop}: functions that ask at once, and that end it.

@@ -26,7 +26,12 @@ def person() -> Iterator[Person]:
 @pytest.fixture
 def ann(site, person) -> Iterator[Person]:
     """A login is slow on purpose, so a session serves several tests. Each gets a new page."""
-    if person.labels("#account bdi") == ["ann"] and not person.run("!!document.querySelector('dialog')"):
+    is_here = person.run("location.href").startswith(site.address)  # some tests have a server of their own
+    if (
+        is_here
+        and person.labels("#account bdi") == ["ann"]
+        and not person.run("!!document.querySelector('dialog')")
+    ):
         person.load_anew(site, "#keys/shop")
     else:
         person.arrive(site, "ann")

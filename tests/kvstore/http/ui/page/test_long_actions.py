@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.recipes import Queue
+from kvstore.recipes import Queue, Schedule
 from kvstore.testing.ports import free_ports
 from tests.harness.waiting import wait_for
 from tests.kvstore.http.ui.held_writes import hold_writes
-from tests.kvstore.http.ui.page.login_site import SERVER, Site, is_listening
+from tests.kvstore.http.ui.page.login_site import SERVER, Person, Site, is_listening
 from tests.project.tree import ROOT
 
 NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
@@ -92,3 +92,51 @@ def test_retry_all_counts_first_shows_progress_and_is_made_once_if_it_is_sent_ag
         person.run("window.fetch = realFetch")
         person.click("Retry 3 jobs")
         person.sees("Retried 3 jobs.", "#result")
+
+
+def lose_the_answer(person: Person, label: str) -> None:
+    """The next POST reaches the server, and then nothing does until the user has stopped waiting."""
+    person.run("""window.realFetch = fetch; window.fetch = async (path, options) => {
+        if (options.method != 'POST') return realFetch(path, options);
+        window.fetch = () => Promise.reject(new Error());
+        await realFetch(path, options);
+        throw new Error();
+    }""")
+    person.click(label)
+    person.click("Stop waiting")
+    person.sees("may have been made, or still go on")
+    person.run("window.fetch = realFetch")
+
+
+def test_a_refusal_of_the_session_does_not_end_the_doubt_about_a_change(site, ann):
+    for name in "abc":
+        site.root.put(f"/shop/doubt/{name}", "")
+    ann.go("keys/shop/doubt")
+    ann.click("Delete the path")
+    ann.sees("Delete 3 keys")
+    lose_the_answer(ann, "Delete 3 keys")
+    wait_for(lambda: site.root.usage("/shop/doubt").keys == 0)
+    ann.clear_cookies()
+    ann.run("document.querySelector('dialog button.main').click()")
+    ann.log_in("ann")
+    words = ann.sees("session had ended")
+    assert "may have been made" in words and "nothing was changed" not in words
+    ann.click("Delete 3 keys")
+    ann.sees("Deleted 3 keys", "#result")  # only the first id has this result
+
+
+def test_a_refusal_by_the_action_itself_ends_the_doubt(site, ann):
+    schedule = Schedule(site.root, "/shop/doubted/report", 3600)
+    schedule.claim()
+    ann.go("jobs/shop/doubted")
+    ann.click("Run now")
+    ann.sees("Cancel")
+    site.root.delete_tree("/shop/doubted")
+    lose_the_answer(ann, "Run now")
+    ann.click("Run now")
+    assert "may have been made" not in ann.sees("/shop/doubted/report", "dialog .refusal")
+    schedule.claim()
+    ann.click("Run now")
+    ann.wait_for("!document.querySelector('dialog')")
+    assert ann.faults(401, 404) == []
+    ann.errors.clear()
