@@ -13,7 +13,7 @@ from typing import Final
 
 from starlette.routing import Route
 
-from kvstore.client import AsyncClient, Compacted, PermissionDenied, Right, TooLarge
+from kvstore.client import AsyncClient, Compacted, KeptPath, PermissionDenied, Right, TooLarge
 from kvstore.client.history import job_keys
 from kvstore.client.history.log import log_steps
 from kvstore.client.history.past import moment_steps
@@ -27,6 +27,7 @@ from kvstore.http.ui.own_rights import OwnRights
 from kvstore.http.ui.past_reader import PastReader
 from kvstore.http.ui.read_routes import Question, route
 from kvstore.http.ui.store_as_json import told
+from kvstore.protocol.key_paths import is_at_or_below
 
 PAGE_REVISIONS: Final = 25
 SEARCHED_REVISIONS: Final = 2000  # for one answer that leaves some out
@@ -102,8 +103,9 @@ async def _page(reader: PastReader, asked: Question, author: str, wide_floor: in
                 break
         if len(entries) == PAGE_REVISIONS or not log.more or len(log.entries) < limit:
             break
+    kept = [] if all(each.is_whole for each in entries) else await reader.history.kept()
     return {
-        "entries": [*map(_entry, entries)],
+        "entries": [_entry(each, kept) for each in entries],
         "hidden": hidden,
         "go_on_at": (until if log.entries else 0) or (wide_floor if since else 0),
         "floor": log.floor,
@@ -159,12 +161,19 @@ def _deletions(entry: LogEntry) -> LogEntry:
     return entry._replace(changes=[change for change in entry.changes if change.kind == "deleted"])
 
 
-def _entry(entry: LogEntry) -> Found:
+def _is_kept(entry: LogEntry, kept: list[KeptPath]) -> bool:
+    """A kept path has revisions that the log of a path above it knows only in part."""
+    paths = [each.path for each in kept if each.floor < entry.revision]
+    return any(is_at_or_below(change.key, path) for path in paths for change in entry.changes)
+
+
+def _entry(entry: LogEntry, kept: list[KeptPath]) -> Found:
     return {
         "revision": entry.revision,
         **told(entry.stamp),
         "keys": [[text_of(change.key), change.kind] for change in entry.changes[:SHOWN_KEYS]],
         "count": len(entry.changes),
         "is_whole": entry.is_whole,
+        "can_undo": entry.is_whole or _is_kept(entry, kept),
         **({"piece": str(entry.stamp.piece)} if entry.stamp and entry.stamp.piece else {}),
     }

@@ -149,7 +149,7 @@ function row(path, entry, isNewest) {
   const trees = is_whole && [tree("before", revision - 1), " · ", tree("after", revision)];
   const cells = [revision, when(entry.changed), who(entry), listed, trees];
   const takeBack = [
-    is_whole && keys.some(([key]) => may.write(key)) && undoButton(revision),
+    entry.can_undo && keys.some(([key]) => may.write(key)) && undoButton(revision),
     path !== "" && !isNewest && is_whole && may.writePath(path) && revertButton("Revert to this", path, revision, "tree"),
   ];
   return { key: revision, cells: may.writeSomewhere() ? [...cells, takeBack] : cells };

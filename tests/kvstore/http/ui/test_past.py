@@ -45,7 +45,7 @@ def test_changes_come_in_pages_with_authors_and_say_how_far_they_reach(run, monk
     async def scenario(page, limited, _):
         first = await page.ask("changes", path="/app")
         deletion = {"revision": 6, "changed": [200.0, True], "author": "deploy", "message": "oops"}
-        deletion |= {"keys": [["/app/a", "deleted"]], "count": 2, "is_whole": True}
+        deletion |= {"keys": [["/app/a", "deleted"]], "count": 2, "is_whole": True, "can_undo": True}
         assert (first["entries"][0], first["go_on_at"], first["floor"]) == (deletion, 3, 1)
         second = await page.ask("changes", path="/app", until=3)
         assert ([each["revision"] for each in second["entries"]], second["go_on_at"]) == ([3, 2], 0)

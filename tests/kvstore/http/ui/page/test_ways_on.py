@@ -61,6 +61,19 @@ def test_after_a_compaction_only_what_is_left_is_offered(site, ann):
     ann.sees("Reverted 1 key", "#result")
 
 
+def test_a_compacted_revision_of_a_kept_path_can_be_undone_from_above_it(site, ann):
+    site.root.history.keep("/shop/above/kept", 3600)
+    site.root.put("/shop/above/gone", "")
+    site.root.put("/shop/above/kept/a", "")
+    site.root.delete_tree("/shop/above/kept")
+    site.root.compact(site.root.put("/shop/other", "").revision)
+    ann.go("changes/shop/above")
+    assert [row[-1] for row in rows_of(ann, "Changes")] == ["Undo", "Undo", ""]
+    ann.click("Undo")
+    ann.click("Undo 1 change")
+    ann.sees("Undid 1 change", "#result")
+
+
 def test_the_history_follows_at_an_old_revision_and_keeps_its_earlier_rows(site, ann):
     first, *_ = [site.root.put("/shop/busy", str(number)).revision for number in range(22)]
     ann.look(360, 740, is_phone=True)
