@@ -133,7 +133,8 @@ class Access:
         visitor, _ = await self._admit(request, only_reads=False)
         if (action_id := request.headers.get("x-action-id")) is None:  # nobody could ask for the outcome
             return as_json(await visitor.actions[path](given))
-        return await self._outcomes.perform(self._number(request), action_id, visitor.actions[path], given)
+        user, action = self._number(request), visitor.actions[path]
+        return await self._outcomes.perform(user, action_id, action, given, is_plan=path == "/api/plan")
 
     async def _look_at_action(self, request: Request) -> Response:
         await self._admit(request, only_reads=True)

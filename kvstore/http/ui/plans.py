@@ -7,6 +7,7 @@ one that was shown. The client then writes each key only if it is still as the p
 from __future__ import annotations
 
 import hashlib
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
@@ -27,7 +28,7 @@ from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
 from kvstore.client.history_results import LEASED, KeyChange, Skipped, Written, lease_note, list_hint
 from kvstore.client.ops.call import Call, each_call
-from kvstore.client.steps import Steps
+from kvstore.client.steps import Sleep, Steps
 from kvstore.http.ui.answers import Action, Found, Given, Refusal, text_of
 from kvstore.http.ui.past_reader import when_of
 from kvstore.http.ui.store_as_json import VALUE_BYTES, beginning_of, told
@@ -37,6 +38,7 @@ SHOWN_KEYS: Final = 2000  # of its changes, and of the keys that it leaves out
 OLDER_KEYS: Final = 20  # whose older value is offered
 MAX_READ_KEYS: Final = 600_000  # to make a plan
 LARGE_READ_KEYS: Final = 50_000  # only one request at a time may read more
+TURN_SECONDS: Final = 15  # that it waits for another to end; a plan that nobody asks for ends sooner
 MAX_READ_BYTES: Final = 64 << 20
 SHOWN_BYTES: Final = 1 << 20  # of all values before a plan, and as many of those after it
 _TOO_LARGE: Final = "this is too much for the web UI: use `assent del`, `assent undo` or `assent revert`"
@@ -48,9 +50,12 @@ def plan_actions(client: AsyncClient) -> dict[str, Action]:
     async def act(action: Callable[..., Awaitable[Found]], given: Given) -> Found:
         request = object()
 
-        def grow() -> None:
-            if large - {request}:
-                raise Refusal(503, "busy", "another large plan is under way: try again in a minute")
+        def grow() -> Steps[None]:
+            deadline = time.monotonic() + TURN_SECONDS
+            while large - {request}:
+                if time.monotonic() > deadline:
+                    raise Refusal(503, "busy", "another large plan is under way: try again in a minute")
+                yield Sleep(0.1)
             large.add(request)
 
         try:
@@ -124,7 +129,7 @@ def _keys(given: Given) -> tuple[bytes, Match]:
     return path, "key" if match == "key" else "tree"
 
 
-def _bounded_history(client: AsyncClient, grow: Callable[[], None]) -> History[AsyncClient]:
+def _bounded_history(client: AsyncClient, grow: Callable[[], Steps[None]]) -> History[AsyncClient]:
     """A plan holds all that it reads, and a path may be larger than this process's memory."""
     keys = size_bytes = 0
 
@@ -136,7 +141,7 @@ def _bounded_history(client: AsyncClient, grow: Callable[[], None]) -> History[A
         if keys > MAX_READ_KEYS or size_bytes > MAX_READ_BYTES:
             raise ValueError(_TOO_LARGE)
         if keys > LARGE_READ_KEYS:
-            grow()
+            yield from grow()
         return result
 
     return History(lambda steps, _: client.lowlevel.run(each_call(steps, counted)), client.lowlevel.unchecked)

@@ -107,6 +107,10 @@ export class Dialog {
     this.#element.ariaBusy = null;
   }
 
+  get isClosed() {
+    return current !== this;
+  }
+
   /** Takes a state of whenActionBegins(). No button can stop a change, so none is shown meanwhile. */
   showAction(state) {
     this.#isChanging = Boolean(state?.isChange);
@@ -199,7 +203,7 @@ export function messageField(placeholder = "Why? The history keeps this.") {
   return [make("label", { class: "field" }, "Message", input), input];
 }
 
-whenActionBegins(() => current?.showAction.bind(current) ?? (() => {}));
+whenActionBegins(() => current);
 onSession((former) => {
   if (former.user === session.user) return;
   tell();

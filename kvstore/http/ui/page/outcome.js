@@ -5,15 +5,17 @@ import { sentence } from "./notices.js";
 import { ask, post, refusalOf, requireServer } from "./server.js";
 import { query } from "./text.js";
 
+const NOBODY = { showAction() {}, isClosed: false };
 const PAUSE_MS = 1000; // after a question that has failed
 const ANSWER_MS = 20_000; // the server computes for seconds on end while it makes the largest plans
 const KEPT_MS = 3_600_000; // as long as the server keeps a result
 const STORED = "assent-change"; // {id, user, path} of the change that this tab waits for. It has no key or value.
 export const EARLIER = "An earlier attempt may have been made";
 let doubtful = null; // {id, request} of the last change, if nobody knows its outcome
-let newWatcher = () => () => {};
+let newWatcher = () => null;
 
-/** The function is called as each action begins, and returns one that shows the action's state.
+/** The function is called as each action begins, and returns its watcher, if any: {showAction(state), isClosed}.
+ * Once that is closed, only a change is followed further.
  *
  * A state is {isChange, progress: [done, total]}, and null at the end. While no answer comes, it also has the
  * `error`, and a function to `giveUp`. */
@@ -28,7 +30,7 @@ export function beginAnew() {
 
 /** Returns the result. The Error of a change has `mayBeMade` if nobody knows the outcome. */
 export async function perform(path, body, { csrf, user }, isChange) {
-  const show = newWatcher();
+  const watcher = newWatcher() ?? NOBODY;
   const request = JSON.stringify([user, path, body]);
   const id = doubtful?.request === request ? doubtful.id : newId();
   const begin = async () => {
@@ -41,7 +43,7 @@ export async function perform(path, body, { csrf, user }, isChange) {
     });
   };
   try {
-    const result = await follow(id, begin, isChange, show);
+    const result = await follow(id, begin, isChange, watcher);
     if (doubtful?.id === id) doubtful = null;
     return result;
   } catch (error) {
@@ -57,17 +59,17 @@ export async function perform(path, body, { csrf, user }, isChange) {
 export function unfinished(user) {
   const stored = attempt(() => JSON.parse(sessionStorage.getItem(STORED)));
   if (stored?.user !== user) return null;
-  return { path: stored.path, result: () => follow(stored.id, () => ({ progress: [0, 0] }), true, newWatcher()) };
+  return { path: stored.path, result: () => follow(stored.id, () => ({ progress: [0, 0] }), true, newWatcher() ?? NOBODY) };
 }
 
-async function follow(id, begin, isChange, show) {
-  show({ isChange });
+async function follow(id, begin, isChange, watcher) {
+  watcher.showAction({ isChange });
   try {
     let answer = await begin();
     while (answer.progress) {
       const state = { isChange, progress: answer.progress };
-      show(state);
-      const next = await lookPatiently(id, state, show);
+      watcher.showAction(state);
+      const next = await lookPatiently(id, state, watcher);
       if (next.status >= 400) throw Object.assign(refusalOf(next.answer, next.status), { isOutcome: true });
       ({ answer } = next);
     }
@@ -78,21 +80,22 @@ async function follow(id, begin, isChange, show) {
     throw Object.assign(error, { mayBeMade: error.isUnknown || Boolean(error.answer?.may_be_made) });
   } finally {
     if (isChange) store(null);
-    show(null);
+    watcher.showAction(null);
   }
 }
 
 /** Asks until the server answers, also through the end of a session. */
-async function lookPatiently(id, state, show) {
+async function lookPatiently(id, state, watcher) {
   const { promise: givenUp, resolve: giveUp } = Promise.withResolvers();
   const deadline = Date.now() + KEPT_MS;
   let error;
   let isOver = false;
   givenUp.then(() => (isOver = true));
   do {
+    if (watcher.isClosed && !state.isChange) throw new Error("nobody waits for this answer");
     const looking = ask(`api/action${query({ id })}`, ANSWER_MS).catch(async (failed) => {
       error = failed;
-      if (!isOver) show({ ...state, error, giveUp: () => giveUp() });
+      if (!isOver) watcher.showAction({ ...state, error, giveUp: () => giveUp() });
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     });
     const outcome = await Promise.race([looking, givenUp]);

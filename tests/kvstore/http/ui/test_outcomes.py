@@ -51,6 +51,15 @@ def test_a_delete_that_outlasts_the_limit_of_a_connection_is_made_once_and_tells
     assert outcome_of(site.browser("boss"), "long")["answer"]["reason"] == "unknown"
 
 
+def test_a_change_goes_on_although_nobody_asks_for_it(world, site, monkeypatch):
+    ann, go_on = site.browser("ann"), hold_writes(monkeypatch)
+    asked = planned_delete(world, ann, "/app/unasked")
+    monkeypatch.setattr(outcomes, "TICK_SECONDS", 0)
+    assert ann.ask("plan/apply", asked, {"x-action-id": "unasked"}).status == 202
+    go_on.set()
+    assert outcome_of(ann, "unasked")["answer"]["done"] == 3
+
+
 def test_running_actions_and_kept_answers_are_bounded(world, site, monkeypatch):
     ann, go_on = site.browser("ann"), hold_writes(monkeypatch)
     monkeypatch.setattr(outcomes, "MAX_RUNNING", 1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.http.ui import outcomes, plans
 from kvstore.recipes import Queue, Schedule
 from kvstore.testing.ports import free_ports
 from tests.harness.waiting import wait_for
@@ -140,3 +142,27 @@ def test_a_refusal_by_the_action_itself_ends_the_doubt(site, ann):
     ann.wait_for("!document.querySelector('dialog')")
     assert ann.faults(401, 404) == []
     ann.errors.clear()
+
+
+def test_a_large_plan_whose_dialog_is_closed_makes_way_for_the_next(world, person, monkeypatch):
+    make_plan, held = plans._plan, []
+
+    async def first_without_end(*arguments):
+        plan = await make_plan(*arguments)
+        if not held:
+            held.append(plan)
+            await asyncio.Event().wait()
+        return plan
+
+    monkeypatch.setattr(plans, "_plan", first_without_end)
+    monkeypatch.setattr(plans, "LARGE_READ_KEYS", 0)
+    monkeypatch.setattr(outcomes, "WAIT_SECONDS", 0.05)
+    monkeypatch.setattr(outcomes, "TICK_SECONDS", 0.3)
+    world.root.put("/app/large/a", "")
+    with world.site() as served:
+        person.arrive(Site(f"http://127.0.0.1:{served.port}/", world.root), "ann", "#keys/app/large")
+        person.click("Delete the path")
+        wait_for(lambda: held)
+        person.press("Escape")
+        person.click("Delete the path")
+        person.sees("The plan: delete 1 key")
