@@ -57,3 +57,9 @@ class BeyondTheEnd(NoSuchMoment):
     """The moment is later than the archive's last change."""
 
     __slots__ = ()
+
+
+class NoLoginLeft(AssentError):
+    """The moment would ask etcd's clients for a login, and have no password that works."""
+
+    __slots__ = ()

@@ -1,7 +1,8 @@
 """Takes from the users of a restored moment the rights and passwords that they have lost later.
 
 Pure: knows users and their rights. Access is compared, and not grants, so a right that was widened, or moved
-between a user and its role, stays.
+between a user and its role, stays. Of a replaced password neither version works: the old one may have leaked,
+and an intruder may have set the new one.
 """
 
 from __future__ import annotations
@@ -24,10 +25,14 @@ class Later(NamedTuple):
     began_with: Sequence[User] | None = None
 
 
-def take_back_access(users: Users, index: int, then: Sequence[User], ends: Iterable[Later]) -> None:
-    """`then` are the users of the moment, with those that were removed since. The oldest end comes first."""
+def take_back_access(users: Users, index: int, then: Sequence[User], ends: Iterable[Later]) -> list[str]:
+    """`then` are the users of the moment, with those that were removed since. The oldest end comes first.
+
+    Returns the users that are left without a password, although they had one then and later.
+    """
     original = _by_name(then)
     wanted = {user.name: _rights(user, original) for user in then}
+    is_replaced: dict[str, bool] = {}
     for end in ends:
         last, first = _by_name(end.users), original if end.began_with is None else _by_name(end.began_with)
         for user in users.frozen():
@@ -35,7 +40,8 @@ def take_back_access(users: Users, index: int, then: Sequence[User], ends: Itera
             if not (began and ended and began.number == ended.number == user.number):
                 continue
             if original[user.name].password and ended.password != began.password:
-                users.change(index, SET_PASSWORD, user.name, [ended.password])
+                users.change(index, SET_PASSWORD, user.name, [b""])
+                is_replaced[user.name] = bool(ended.password)
             for name in (_names(began, first) - _names(ended, last)).intersection(user.includes):
                 users.change(index, EXCLUDE, user.name, [name.encode()])
             wanted[user.name] = _left_of(wanted[user.name], _rights(began, first), _rights(ended, last))
@@ -50,6 +56,7 @@ def take_back_access(users: Users, index: int, then: Sequence[User], ends: Itera
             if not has.may(right):
                 with suppress(Unchanged):  # too many rights: the user has less, and is named as changed
                     users.change(index, GRANT, user.name, list(right))
+    return [name for name in is_replaced if is_replaced[name]]
 
 
 def _left_of(rights: Rights, began: Rights, ended: Rights) -> Rights:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvstore.archive.catalog import Mark, ms_of
-from kvstore.archive.errors import DamagedArchive, NoSuchMoment
+from kvstore.archive.errors import DamagedArchive, NoLoginLeft, NoSuchMoment
 from kvstore.archive.later_access import Later, take_back_access
 from kvstore.archive.owner import Owner
 from kvstore.archive.replay import Rebuilt, Replay
@@ -114,11 +114,13 @@ def moment_of(
     machine = rebuilt.machine
     ends = [own] * (own.log_index > machine.applied_index) + ends
     added = _added(machine.users.frozen(), ends)
-    removed, changed = ([], []) if keeps_users else _remove_users(machine, ends)
+    removed, changed, voided = ([], [], []) if keeps_users else _remove_users(machine, ends)
     if reached:
         of_users += _not_undone(reached, _Access.of(rebuilt))
     if any(end.must_log_in for end in ends) and not machine.users.must_log_in:
         of_users.append(_keep_login(machine, keeps_users=keeps_users))
+    if voided:
+        of_users.append(_without_passwords(machine, voided))
     said = " ".join(unknown)
     warnings = [text for text in dict.fromkeys(replay.damages.values()) if text not in said] + of_users
     if ends and ends[-1].mark.revision > revision:
@@ -216,8 +218,11 @@ def _added(users: list[User], ends: list[_Access]) -> list[str]:
     return list(dict.fromkeys(added))
 
 
-def _remove_users(machine: StoreMachine, ends: list[_Access]) -> tuple[list[str], list[str]]:
-    """Users and keys are compared by their numbers: a name may have been given again."""
+def _remove_users(machine: StoreMachine, ends: list[_Access]) -> tuple[list[str], list[str], list[str]]:
+    """Returns what is removed, the users that were changed later, and those whose passwords were replaced.
+
+    Users and keys are compared by their numbers: a name may have been given again.
+    """
     users, index = machine.users, machine.applied_index
     # A cluster that was restored from an earlier moment gives numbers again, so the name must agree, too.
     known = [(end.shared_index, {(user.name, user.number): user for user in end.users}) for end in ends]
@@ -234,8 +239,20 @@ def _remove_users(machine: StoreMachine, ends: list[_Access]) -> tuple[list[str]
                 removed.append(f"{user.name}/{key.label}")
         if any(user._replace(keys=()) != then._replace(keys=()) for _, then in later):
             changed.append(user.name)
-    take_back_access(users, index, original, [Later(end.users, end.shared_users) for end in ends])
-    return removed, changed
+    voided = take_back_access(users, index, original, [Later(end.users, end.shared_users) for end in ends])
+    return removed, changed, voided
+
+
+def _without_passwords(machine: StoreMachine, names: list[str]) -> str:
+    """Returns the warning for users whose passwords were replaced later. Raises NoLoginLeft."""
+    replaced = f"the passwords of these users were replaced later: {', '.join(names)}"
+    if machine.users.must_log_in and not any(user.password for user in machine.users.frozen()):
+        raise NoLoginLeft(
+            f"{replaced}. Either version may be an intruder's, and nobody else could log in. To keep the old "
+            "passwords, and all other access of that moment, give --keep-users. To keep the new ones, "
+            "restore a moment after they were set"
+        )
+    return f"{replaced}. Neither the old nor the new ones work. Set each with `assent user password NAME`"
 
 
 def restore_moment(

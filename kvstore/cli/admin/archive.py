@@ -138,8 +138,8 @@ def warn_of(moment: restore.Moment) -> None:
         warn(f"users and keys that were removed later stay removed: {names}. --keep-users brings them back")
     if moment.changed:
         warn(
-            f"these users got other rights or passwords later: {', '.join(moment.changed)}. Revocations and "
-            "replaced passwords hold, unless you give --keep-users. Repeat the grants"
+            f"these users got other rights or passwords later: {', '.join(moment.changed)}. Revocations "
+            "hold, unless you give --keep-users. Repeat the grants"
         )
     if moment.added:
         warn(

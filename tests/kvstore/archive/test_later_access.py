@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvstore.archive.errors import NoLoginLeft
 from kvstore.archive.later_access import Later, take_back_access
 from kvstore.archive.replay import Replay
 from kvstore.archive.restore import moment_of
@@ -15,6 +16,7 @@ from kvstore.base.codes import (
     READS,
     REMOVE_USER,
     REVOKE,
+    SET_LOGIN,
     SET_PASSWORD,
     TREE,
     WRITES,
@@ -38,7 +40,7 @@ def change(action, name, *arguments):
     return user_body(0, 0, 0, action, name, *arguments)
 
 
-def restored_web(before, later, **options):
+def restored(before, later, **options):
     world = World()
     world.write(change(ADD_USER, "web"), change(ADD_USER, "role"), change(GRANT, "role", *write(b"/r")))
     world.write(*before)
@@ -48,7 +50,11 @@ def restored_web(before, later, **options):
     world.work()
     world.write(*later)
     world.save()
-    return moment_of(Replay(world.storage), revision, **options).rebuilt.machine.users.named("web")[0]
+    return moment_of(Replay(world.storage), revision, **options)
+
+
+def restored_web(before, later, **options):
+    return restored(before, later, **options).rebuilt.machine.users.named("web")[0]
 
 
 @pytest.mark.parametrize(
@@ -85,15 +91,26 @@ def test_rights_of_a_role_count_like_own_ones(later, kept):
 @pytest.mark.parametrize(
     ("then", "later", "keeps_users", "kept"),
     [
-        (b"old", b"new", False, b"new"),
+        (b"old", b"new", False, b""),
+        (b"old", b"old", False, b"old"),
         (b"old", b"", False, b""),
         (b"", b"new", False, b""),
         (b"old", b"new", True, b"old"),
     ],
 )
-def test_a_replaced_password_does_not_come_back(then, later, keeps_users, kept):
+def test_neither_version_of_a_replaced_password_works(then, later, keeps_users, kept):
     before, changes = [change(SET_PASSWORD, "web", then)], [change(SET_PASSWORD, "web", later)]
     assert restored_web(before, changes, keeps_users=keeps_users).password == kept
+
+
+def test_a_replaced_password_is_named_and_locks_out_no_last_login():
+    before = [change(SET_PASSWORD, "web", b"old"), change(SET_LOGIN, "", 1)]
+    later = [change(SET_PASSWORD, "web", b"new")]
+    with pytest.raises(NoLoginLeft, match=r"web.*--keep-users.*a moment after"):
+        restored(before, later)
+    assert restored_web(before, later, keeps_users=True).password == b"old"
+    said = " ".join(restored([*before, change(SET_PASSWORD, "role", b"other")], later).warnings)
+    assert "replaced later: web." in said and "assent user password NAME" in said
 
 
 def test_a_cluster_that_went_back_takes_away_only_what_it_had():
