@@ -57,8 +57,9 @@ class RestoredJobs:
             _say_all(f"these jobs were paused by the restore. {how}:", self._paused)
         elif self._owed and not self._pauses:
             output.say(
-                "assent: they run again as soon as a worker starts. To prevent that, use `assent jobs pause` "
-                "before, or restore each member with --pause-jobs"
+                'assent: a worker repeats requested runs, and those of jobs with died="retry". A worker of '
+                "2.0 repeats all. To prevent that, use `assent jobs pause` before, or restore each member "
+                "with --pause-jobs. Start other missed runs with `assent jobs run NAME`"
             )
 
 
@@ -72,10 +73,9 @@ def _held_still(state: JobState) -> JobState:
 
 def _is_owed(state: JobState, now_ms: int) -> bool:
     try:
-        state.drop_lost(now_ms)
         return state.take((), now_ms) is not None
     except ValueError:  # this machine does not know the job's zone
-        return not state.paused and state.next_ms <= now_ms and state.plan.died == "retry"
+        return not state.paused and state.next_ms <= now_ms
 
 
 def _say_all(text: str, names: list[str]) -> None:
