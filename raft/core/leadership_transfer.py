@@ -52,7 +52,8 @@ def check_target(core: Core, leader: Leader, target: NodeId) -> None:
         raise TransferRefused(TransferReason.NOT_A_VOTER, f"{target} is not among the voters {voters}")
     if leader.progress[target].priority == 0:
         raise TransferRefused(TransferReason.NEVER_LEADS, f"{target} has priority 0")
-    if leader.progress[target].is_late:
+    # If all disks are low, every target reports that, and none is worse than this node.
+    if leader.progress[target].is_late and not core.snapshots.is_short_of_room:
         detail = (
             f"{target} has not applied yet what it missed, and all would wait for that, or its disk is full"
         )
