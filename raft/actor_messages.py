@@ -361,7 +361,7 @@ class SpaceChanged:
 
     is_low: bool
     free_bytes: int
-    is_crowded: bool = False  # it is low, and other programs take more of it than this node
+    is_crowded: bool = False  # it is low, and other programs have filled it
 
 
 @dataclass(slots=True)

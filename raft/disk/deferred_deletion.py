@@ -53,6 +53,10 @@ class DeferredDeletion:
             self._files.pop()
             disk.close(descriptor)
 
+    def left_bytes(self) -> int:
+        """The room that files still take although their names are gone."""
+        return sum(left_bytes for _, _, left_bytes in self._files)
+
     def sync_name(self) -> bool:
         """Make the last deletion of a name durable. Return False if it already was.
 

@@ -47,6 +47,7 @@ from raft.storage import (
     DirectoryChanged,
     DiskFull,
     Space,
+    Usage,
     WrongDirectory,
 )
 
@@ -283,7 +284,7 @@ class WriteAheadLog(BaseStorage):
         if self._preallocation.is_yielding:
             return
         with self._discard_draft_if_full():
-            free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
+            free_bytes = self.free_bytes()
             if free_bytes < DRAFT_ROOM_SLICES * self._slice_bytes:
                 raise DiskFull(self._directory / DRAFT_NAME, f"only {free_bytes} bytes are left")
 
@@ -325,25 +326,30 @@ class WriteAheadLog(BaseStorage):
             self._held.check()
         self._tend_durable_end()
         preallocation, segments, newest = self._preallocation, self._segments, self._snapshots.newest
-        free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
+        free_bytes = self.free_bytes()
         wanted_bytes = self._segment_bytes + (0 if newest is None else newest.size_bytes)
         gave_up = preallocation.check(free_bytes)
         free_bytes = max(0, free_bytes - preallocation.owed_bytes())
         is_yielding, spare_bytes = preallocation.is_yielding, preallocation.spare_bytes()
         return Space(free_bytes, wanted_bytes, gave_up, len(segments) - 1, is_yielding, spare_bytes)
 
-    def is_crowded(self) -> bool:
+    def usage(self) -> Usage | None:
         try:
-            return self._disk.attempt(self._directory, self._disk.files.is_crowded, self._directory)
+            usage = self._disk.attempt(self._directory, self._disk.files.usage, self._directory)
         except DiskFull:  # no descriptor is left
-            return False
+            return None
+        nameless_bytes = self._deletion.left_bytes()
+        return Usage(usage.own_bytes + nameless_bytes, usage.others_bytes - nameless_bytes)
+
+    def free_bytes(self) -> int:
+        return self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
 
     def has_room(self, size_bytes: int) -> bool:
         assert self._writer is not None, "the log is not open"
         needed_bytes = 2 * size_bytes + VOTES_BYTES  # records are longer than their entries
         if self._writer.end + needed_bytes <= self._capacity or self._preallocation.holds(needed_bytes):
             return True
-        free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
+        free_bytes = self.free_bytes()
         return self._preallocation.has_room(free_bytes - needed_bytes)
 
     def read_snapshot(self, index: Index, offset: int, size_bytes: int) -> bytes:
@@ -359,7 +365,7 @@ class WriteAheadLog(BaseStorage):
         return self._snapshots.read_draft(offset, size_bytes)
 
     def end_segment(self) -> Index | None:
-        free_bytes = self._disk.call(self._directory, self._disk.files.free_bytes, self._directory)
+        free_bytes = self.free_bytes()
         if not self._preallocation.has_room(free_bytes):
             return None  # a new segment would use up the disk space that is reserved for entries
         self._switch(0)

@@ -1,7 +1,8 @@
 """Checks whether the disk has enough room, and tells the gateway when that changes.
 
-`SpaceThreshold` decides, and is pure. `DiskSpace` asks the storage: once a second, or sooner if the log has
-grown by half of the free space since. The gateway decides which requests to refuse while space is low.
+`SpaceThreshold` and `Crowding` decide, and are pure. `DiskSpace` asks the storage: once a second, or sooner
+if the log has grown by half of the free space since. The gateway decides which requests to refuse while space
+is low.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Callable
 
 from raft.actor_messages import LAST_ROOM_BYTES, SpaceChanged
 from raft.core.raft_config import MEBIBYTE
-from raft.storage import BaseStorage, Space
+from raft.storage import BaseStorage, Space, Usage
 
 log = logging.getLogger("assent.space")
 
@@ -57,6 +58,40 @@ class SpaceThreshold:
         return self.is_low is not was_low
 
 
+class Crowding:
+    """Decides whether other programs have filled a low disk: their files have grown by more than the node's.
+
+    Growth counts from two moments. The one with the most room shows files that grew slowly. The last one with
+    enough room shows files that came after the store had grown. A disk that is low from the start has no such
+    moments, and is compared with an empty one.
+    """
+
+    __slots__ = ("_last", "_roomiest", "is_crowded")
+
+    def __init__(self) -> None:
+        self._roomiest: Usage | None = None
+        self._last: Usage | None = None
+        self.is_crowded = False
+
+    def judge(self, usage: Usage | None, wanted_bytes: int, *, is_low: bool) -> None:
+        """The room that the node wants for its next snapshot counts as its own."""
+        self.is_crowded &= is_low
+        if usage is None:
+            return
+        now = usage._replace(own_bytes=usage.own_bytes + wanted_bytes)
+        if not is_low:
+            self._roomiest, self._last = min(now, self._roomiest or now, key=sum), now
+        elif self._roomiest is None or self._last is None:
+            self.is_crowded = usage.others_bytes > usage.own_bytes
+        else:
+            # Files always grow a little. That must not end the refusals on a disk that the store has filled.
+            moments = (self._roomiest, MEBIBYTE), (self._last, LAST_ROOM_BYTES)
+            self.is_crowded = any(
+                now.others_bytes - then.others_bytes > max(least_bytes, now.own_bytes - then.own_bytes)
+                for then, least_bytes in moments
+            )
+
+
 class DiskSpace:
     """Owned by one replication actor."""
 
@@ -66,6 +101,7 @@ class DiskSpace:
         self._storage = storage
         self._send_local = send_local
         self._threshold = SpaceThreshold(reserve_bytes)
+        self._crowding = Crowding()
         # As the last check found them:
         self.free_bytes = 0
         self.is_crowded = False  # see SpaceChanged
@@ -97,7 +133,8 @@ class DiskSpace:
         self.free_bytes, self.spent_segments = space.free_bytes, space.spent_segments
         has_changed = threshold.judge(space)
         self._growth_bytes = max(MIN_GROWTH_BYTES, (space.free_bytes - threshold.wanted_bytes) // 2)
-        was_crowded, self.is_crowded = self.is_crowded, threshold.is_low and self._storage.is_crowded()
+        self._crowding.judge(self._storage.usage(), space.wanted_bytes, is_low=threshold.is_low)
+        was_crowded, self.is_crowded = self.is_crowded, self._crowding.is_crowded
         if not (has_changed or (has_passed_mark and threshold.is_low) or was_crowded != self.is_crowded):
             return
         (log.warning if threshold.is_low else log.info)(

@@ -17,6 +17,7 @@ from pathlib import Path
 import raft.disk.data_directory
 from kvstore.cli import main
 from raft.disk.file_system import OsFiles
+from raft.storage import Usage
 
 SUFFIX = ".quota"
 CROWDED_SUFFIX = ".crowded"
@@ -41,8 +42,11 @@ class SmallDisk(OsFiles):
     def free_bytes(self, path: Path) -> int:
         return min(max(0, self._room(path)), super().free_bytes(path))
 
-    def is_crowded(self, directory: Path) -> bool:
-        return directory.parent.with_name(directory.parent.name + CROWDED_SUFFIX).exists()
+    def usage(self, directory: Path) -> Usage:
+        home = directory.parent
+        quota, crowded = (home.with_name(home.name + suffix) for suffix in (SUFFIX, CROWDED_SUFFIX))
+        others_bytes = (1 << 40) - int(quota.read_text()) if quota.exists() and crowded.exists() else 0
+        return super().usage(directory)._replace(others_bytes=others_bytes)
 
     def _room(self, path: Path) -> int:
         for home in (path, *path.parents):

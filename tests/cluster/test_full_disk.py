@@ -10,13 +10,14 @@ import os
 import resource
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from kvstore.cli import exit_codes
 from kvstore.client import Client
-from kvstore.errors import MaybeApplied, NotApplied, SpaceExceeded
+from kvstore.errors import MaybeApplied, NotApplied, Overloaded, SpaceExceeded
 from kvstore.testing.ports import free_ports
 from raft.disk.snapshot_files import DRAFT_NAME
 from tests.cluster.small_disk_node import CROWDED_SUFFIX, SEGMENT_BYTES, SUFFIX, used_bytes
@@ -33,6 +34,14 @@ class SmallDisks(ProcessCluster):
 
     def module_of(self, name: str) -> str:
         return "tests.cluster.small_disk_node"
+
+
+class NoSuccessor(SmallDisks):
+    """Only n1 may lead."""
+
+    def start(self, name: str) -> None:
+        self.arguments = ["--disk-reserve-mib=0", f"--priority={int(name == 'n1')}"]
+        super().start(name)
 
 
 def set_quota(cluster: ProcessCluster, name: str, size_bytes: int) -> None:
@@ -154,10 +163,10 @@ def test_a_disk_that_is_full_altogether_loses_nothing_and_the_others_go_on(tmp_p
         assert kept == set(done[:10])
 
 
-def let_others_fill(cluster: ProcessCluster, name: str) -> None:
+def let_others_fill(cluster: ProcessCluster, name: str, left_bytes: int = 1) -> None:
     home = cluster.data_directory(name)
     home.with_name(home.name + CROWDED_SUFFIX).touch()
-    set_quota(cluster, name, 1)
+    set_quota(cluster, name, left_bytes)
 
 
 @pytest.mark.parametrize("leads", [False, True])
@@ -193,6 +202,51 @@ def test_a_disk_that_others_filled_keeps_its_room_for_deletes_if_it_is_needed(tm
         assert client.delete("/a").deleted == 1
         cluster.start(other)
         cluster.wait_for("its end", lambda: not _refuses(client))
+
+
+def test_a_disk_that_others_filled_keeps_its_last_room_until_it_is_needed(tmp_path: Path) -> None:
+    with small_disks(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        leader = cluster.wait_for_leader()
+        victim, other = (name for name in cluster.names if name != leader)
+        let_others_fill(cluster, victim, 20 << 20)
+        cluster.wait_for("its report", lambda: (cluster.status(victim) or {}).get("space") == "low")
+        for _ in range(20):
+            client.put("/a", b"x" * 250_000)
+        own, ahead = cluster.status(victim), cluster.status(leader)
+        assert own is not None and ahead is not None and own["last_index"] < ahead["last_index"] - 10
+        cluster.kill(other)
+        assert client.delete("/a").deleted == 1
+
+
+def test_a_disk_that_others_filled_takes_a_snapshot_that_fits(tmp_path: Path) -> None:
+    with small_disks(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        leader = cluster.wait_for_leader()
+        victim = next(name for name in cluster.names if name != leader)
+        cluster.wait_for_storage_ids()
+        cluster.kill(victim)
+        for _ in range(20):
+            revision = client.put("/a", b"").revision
+        behind = (cluster.status(leader) or {})["last_index"]
+        words = "--endpoints", cluster.client_endpoints[leader], "--timeout=30", "compact", str(revision)
+        nodes = [f"--node={name}" for name in cluster.names if name != victim]
+        subprocess.run([sys.executable, "-m", "kvstore.cli", *words, "--log", *nodes], cwd=ROOT, check=True)
+        cluster.wait_for("a short log", lambda: (cluster.status(leader) or {})["log_first_index"] > behind)
+        let_others_fill(cluster, victim, 30 << 20)
+        cluster.start(victim)
+        cluster.wait_until_caught_up(victim)
+
+
+def test_a_leader_without_room_or_successor_is_overloaded_until_it_has_room(tmp_path: Path) -> None:
+    with NoSuccessor(tmp_path) as cluster:
+        assert cluster.wait_for_leader() == "n1"
+        let_others_fill(cluster, "n1")
+        with Client(cluster.endpoints, timeout_seconds=2) as client, pytest.raises(Overloaded):
+            for _ in range(48):  # more than its segment and its reserve take
+                with suppress(MaybeApplied):  # the machine is slow
+                    client.put("/a", b"x" * 250_000)
+        set_quota(cluster, "n1", 1 << 40)
+        with Client(cluster.endpoints, timeout_seconds=30) as client:
+            client.put("/a", b"x" * 250_000)
 
 
 def test_a_write_that_fails_ends_the_process_and_nothing_is_acknowledged_after_it(tmp_path: Path) -> None:

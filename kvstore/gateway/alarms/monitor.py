@@ -46,13 +46,17 @@ class Monitor:
         self._judged_bytes = 0  # what clients had sent when that last made the node look at its memory
 
     def announce(self) -> None:
-        self._tell(self._space_alarm.take_notice())
+        self._tell_space()
         self._judge_memory(repeats=True)
 
     def on_space_changed(self, message: SpaceChanged) -> None:
         notice = (CrowdedNotice if message.is_crowded else SpaceNotice)(message.is_low, message.free_bytes)
         self._space_alarm.note(self._host.node, notice, self._host.now())
+        self._tell_space()
+
+    def _tell_space(self) -> None:
         self._tell(self._space_alarm.take_notice())
+        self._overview.sources.let_fall_behind(self._space_alarm.may_fall_behind())
 
     def on_state_size(self, message: StateSize) -> None:
         self._space_alarm.note_size(message)

@@ -53,7 +53,7 @@ class SpaceNotice:
 
 @dataclass(slots=True)
 class CrowdedNotice(SpaceNotice):
-    """Takes the place of a SpaceNotice if other programs take more of the low disk than the node."""
+    """Takes the place of a SpaceNotice if other programs have filled the low disk."""
 
 
 class SpaceAlarm:
@@ -70,7 +70,7 @@ class SpaceAlarm:
         self._is_silent = False  # the other nodes get no more news of this node's disk
         self._exhausted: set[str] = set()  # those of `_low` that have room only for deletes
         self._crowded: set[str] = set()  # those of `_low` whose disks other programs have filled
-        self._absent: Collection[str] = ()  # silent members, whose room helps nobody
+        self._absent: Collection[str] = ()  # silent or lagging members, whose room helps nobody
         self._allowance = Allowance()
         self.is_on = False
 
@@ -161,6 +161,10 @@ class SpaceAlarm:
         return sorted(
             node for node in self._low if node not in self._crowded or (is_needed and node in voters)
         )
+
+    def may_fall_behind(self) -> bool:
+        """Whether other programs have filled this node's disk, and the majority does without the node."""
+        return self._own_name in self._crowded and self._own_name not in self.low_nodes()
 
     def causes(self) -> Iterator[AlarmCause]:
         for node in sorted(self._low):

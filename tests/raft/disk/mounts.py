@@ -15,6 +15,7 @@ _BY_PATH = {
     "unlink",
     "read",
     "free_bytes",
+    "usage",
     "is_sparse",
 }
 _OPENING = {"create", "open", "lock"}

@@ -15,7 +15,7 @@ from random import Random
 
 from raft.core.entries import EntryBatch, HardState
 from raft.disk.wal import WriteAheadLog
-from raft.storage import Storage
+from raft.storage import Storage, Usage
 
 SECTOR_BYTES = 512
 
@@ -268,8 +268,8 @@ class SimulatedDisk:
     def free_bytes(self, path: Path) -> int:
         return max(0, self.capacity_bytes - sum(len(inode.cached) for inode in self.names.values()))
 
-    def is_crowded(self, directory: Path) -> bool:
-        return False
+    def usage(self, directory: Path) -> Usage:
+        return Usage(0, 0)
 
     def _step(self, name: str) -> int | None:
         self.calls.append(name)

@@ -425,8 +425,10 @@ def test_free_bytes_is_what_this_process_may_write(tmp_path: Path) -> None:
     assert abs(OsFiles().free_bytes(tmp_path) - found.f_bavail * found.f_frsize) < 1 << 30
 
 
-def test_a_disk_is_crowded_if_other_files_take_more_than_the_directory(tmp_path: Path) -> None:
-    assert OsFiles().is_crowded(tmp_path)
+def test_the_files_of_a_directory_are_told_from_all_others(tmp_path: Path) -> None:
+    own_bytes, others_bytes = OsFiles().usage(tmp_path)
+    assert own_bytes == 0 < others_bytes
+    size_bytes = 2 * shutil.disk_usage(tmp_path).used
     with (tmp_path / "log").open("wb") as file:
-        file.truncate(shutil.disk_usage(tmp_path).used)  # sparse, so it needs no room
-    assert not OsFiles().is_crowded(tmp_path)
+        file.truncate(size_bytes)  # sparse, so it needs no room
+    assert OsFiles().usage(tmp_path) == (size_bytes, 0)

@@ -1,9 +1,11 @@
-"""How often a node looks at the room on its disk."""
+"""How often a node looks at the room on its disk, and who has filled it."""
 
 from __future__ import annotations
 
+import pytest
+
 from raft.replication.disk_space_check import CHECK_SECONDS, MIN_GROWTH_BYTES, DiskSpace
-from raft.storage import MemoryStorage, Space
+from raft.storage import MemoryStorage, Space, Usage
 
 MIB = 1 << 20
 
@@ -39,3 +41,36 @@ def test_room_is_kept_for_a_snapshot_that_was_put_off() -> None:
     assert not watch.is_low
     watch.check(11.0, 0, 2048 * MIB)
     assert watch.is_low
+
+
+class SharedDisk(MemoryStorage):
+    """Has 300 MiB, and is low above 200."""
+
+    taken = Usage(0, 0)
+
+    def check_space(self) -> Space:
+        return Space(300 * MIB - sum(self.taken), 4 * MIB, False)
+
+    def usage(self) -> Usage:
+        return self.taken
+
+
+@pytest.mark.parametrize(
+    ("own_and_others_mib", "is_crowded"),
+    [
+        pytest.param([(5, 170), (25, 170), (35, 170)], False, id="the store grows beside a system"),
+        pytest.param([(5, 170), (30, 170), (31, 170), (31, 175)], False, id="and the system grows a little"),
+        pytest.param([(5, 10), (5, 290)], True, id="a large file comes"),
+        pytest.param([(5, 10), (150, 10), (150, 60)], True, id="a file comes to a large store"),
+        pytest.param([(5, 10), (5, 194), (15, 195)], True, id="files grow slowly"),
+        pytest.param([(5, 10), (35, 70), (70, 140)], True, id="three nodes share the disk"),
+        pytest.param([(5, 250), (30, 250)], True, id="low at the start, of other files"),
+        pytest.param([(200, 50)], False, id="low at the start, of the store"),
+    ],
+)
+def test_a_low_disk_is_crowded_if_other_files_have_filled_it(own_and_others_mib, is_crowded) -> None:
+    watch = DiskSpace(disk := SharedDisk(), lambda *_: None, 96 * MIB)
+    for own_mib, others_mib in own_and_others_mib:
+        disk.taken = Usage(own_mib * MIB, others_mib * MIB)
+        watch.check(0.0, 0)
+    assert watch.is_low and watch.is_crowded is is_crowded
