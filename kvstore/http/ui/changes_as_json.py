@@ -27,7 +27,6 @@ from kvstore.http.ui.own_rights import OwnRights
 from kvstore.http.ui.past_reader import PastReader
 from kvstore.http.ui.read_routes import Question, route
 from kvstore.http.ui.store_as_json import told
-from kvstore.protocol.key_paths import is_at_or_below
 
 PAGE_REVISIONS: Final = 25
 SEARCHED_REVISIONS: Final = 2000  # for one answer that leaves some out
@@ -163,8 +162,8 @@ def _deletions(entry: LogEntry) -> LogEntry:
 
 def _is_kept(entry: LogEntry, kept: list[KeptPath]) -> bool:
     """A kept path has revisions that the log of a path above it knows only in part."""
-    paths = [each.path for each in kept if each.floor < entry.revision]
-    return any(is_at_or_below(change.key, path) for path in paths for change in entry.changes)
+    paths = tuple(each.path + b"/" for each in kept if each.floor < entry.revision)
+    return any((change.key + b"/").startswith(paths) for change in entry.changes)
 
 
 def _entry(entry: LogEntry, kept: list[KeptPath]) -> Found:
