@@ -217,7 +217,7 @@ TABLE = {
     ),
     "kvstore/recipes/__init__.py": Room(("kvstore.recipes", "kvstore.recipes.schedules"), PURE | {"sys"}),
     "kvstore/recipes/cache.py": Room(
-        ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "time"}
+        ("kvstore.errors", "kvstore.client", "kvstore.recipes"), PURE | {"os", "sys", "time"}
     ),
     "kvstore/recipes/queue_slots.py": Room(
         ("kvstore.client", "kvstore.recipes", "kvstore.protocol.recipes"),
@@ -237,6 +237,10 @@ TABLE = {
     # A forked child has lines of its own.
     "kvstore/recipes/local_line.py": Room(
         ("kvstore.client", "kvstore.recipes"), PURE | {"asyncio", "os", "threading"}
+    ),
+    "kvstore/recipes/background_steps.py": Room(
+        ("kvstore.client", "kvstore.recipes", "kvstore.system.this_system"),
+        PURE | {"asyncio", "os", "threading", "time"},
     ),
     "kvstore/recipes/fork_server.py": Room((), PURE | {"sys"}),
     "kvstore/recipes/uwsgi_master.py": Room(("kvstore.client",), PURE | {"os", "sys", "uwsgidecorators"}),

@@ -84,11 +84,20 @@ def test_a_reader_never_sees_a_part_of_a_revision_and_never_the_past(either, wri
     both = [Operation.put("/app/a", "0"), Operation.put("/app/b", "0")]
     writer.txn().then(*both).commit()
     with started(either, "/app") as following:
-        being_read = following._copy
-        as_it_was = being_read.copy()
-        writer.txn().then(*both).commit()
-        caught_up(either, following)
-        assert being_read == as_it_was
+        states = set()
+
+        def look(frame, *_):
+            """At each line of the follower, where another thread could take its turn."""
+            states.add(tuple(each.version for each in following._copy.copy().values()))
+            return look if frame.f_code is Cache._apply.__code__ else None
+
+        threading.settrace_all_threads(look)
+        try:
+            writer.txn().then(*both).commit()
+            caught_up(either, following)
+        finally:
+            threading.settrace_all_threads(None)
+        assert states == {(1, 1), (2, 2)}
         done = threading.Event()
 
         def write():
