@@ -161,6 +161,7 @@ class Reconfiguration:
         if target.voters != now.voters:
             _refuse_without_quorum(target, live)
             self._refuse_without_successor(target, live)
+            self._refuse_if_stuck(target, live)
         if not target.retiring <= now.retiring:
             # Otherwise the last step would be refused at each heartbeat, without a message to anybody. The
             # incoming members are alive by then.
@@ -172,6 +173,16 @@ class Reconfiguration:
         if self._core.node_id not in there and not any(progress[node_id].priority for node_id in there):
             raise ConfigurationRefused(
                 ConfigurationReason.NEVER_LEADS, f"{sorted(there)} would be left, and have priority 0"
+            )
+
+    def _refuse_if_stuck(self, target: Configuration, live: set[NodeId]) -> None:
+        """Refuse a change whose commit, and every later one, would wait for a member with a full disk."""
+        peers, commit_index = self._leader.progress.items(), self._core.commit_index
+        stuck = {node_id for node_id, peer in peers if peer.is_late and peer.match_index < commit_index}
+        if not target.has_quorum(live - stuck):
+            raise ConfigurationRefused(
+                ConfigurationReason.NOT_CAUGHT_UP,
+                f"the majority would need {sorted(stuck)}, which lack room or must catch up first",
             )
 
     def _live_nodes(self) -> set[NodeId]:

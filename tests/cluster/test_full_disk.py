@@ -218,6 +218,19 @@ def test_a_disk_that_others_filled_keeps_its_last_room_until_it_is_needed(tmp_pa
         assert client.delete("/a").deleted == 1
 
 
+def test_a_disk_that_others_filled_takes_the_change_of_members_that_needs_it(tmp_path: Path) -> None:
+    with small_disks(tmp_path) as cluster:
+        leader = cluster.wait_for_leader()
+        victim, other = (name for name in cluster.names if name != leader)
+        with Client([cluster.client_endpoints[leader]], timeout_seconds=30) as client:
+            client.put("/a", VALUE)
+            cluster.wait_until_caught_up(victim)
+            let_others_fill(cluster, victim, 12 << 20)
+            cluster.wait_for("its report", lambda: (cluster.status(victim) or {}).get("space") == "low")
+            client.cluster.remove_member(other)
+            assert client.delete("/a").deleted == 1
+
+
 def test_a_disk_that_others_filled_takes_a_snapshot_that_fits(tmp_path: Path) -> None:
     with small_disks(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
         leader = cluster.wait_for_leader()
