@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 from copy import deepcopy
+from inspect import signature
 from typing import Any, Final, get_origin
 
 from kvstore.recipes.settings_errors import KeysConflict
@@ -30,7 +31,7 @@ def respelt(
             [found[name]] = fields.values()
     for model in models if found else ():
         left = _after_validators(model, table)
-        taken = {places[name].owner for name in left if name in places}
+        taken = {places[name].owner for name in (*table, *left) if name in places}
         found = {
             name: place
             for name, place in found.items()
@@ -72,10 +73,12 @@ def _after_validators(model: Any, table: dict[str, Any]) -> Mapping[str, Any]:
     data: Any = table
     for validator in reversed(validators):
         if (mode := validator.info.mode) != "after":
+            given: list[Any] = [_reach] * (mode == "wrap")
             try:
-                data = validator.func(deepcopy(data), *[_reach] * (mode == "wrap"))
+                given += [None] * (len(signature(validator.func).parameters) > len(given) + 1)  # for `info`
+                data = validator.func(deepcopy(data), *given)
             except _Reached as reached:
                 [data] = reached.args
-            except Exception:  # it may need pydantic's `info`, or the fields that a default brings
+            except Exception:  # it may need its `info`, or fields from a default or another source
                 return {}
     return data if isinstance(data, Mapping) else {}

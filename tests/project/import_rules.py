@@ -283,6 +283,7 @@ TABLE = {
                 "annotationlib",
                 "copy",
                 "difflib",
+                "inspect",
                 "traceback",
             },
         )

@@ -172,3 +172,13 @@ def test_a_type_that_only_a_function_knows_is_that_of_its_default():
         holder: Holder
 
     assert made(Model, {"holder/db/port": "1"})[0].holder.db == Local(host="prod", port=1)
+
+
+@pytest.mark.parametrize("base", [BaseModel, BaseSettings])
+def test_the_own_key_wins_beside_a_validator_that_needs_its_info(base):
+    class Model(base):
+        max_age: int = 0
+        check = model_validator(mode="before")(classmethod(lambda cls, data, info: data))
+
+    assert made(Model, {"max_age": "60", "max-age": "5"})[0].max_age == 60
+    assert made(Model, {"max-age": "5"})[0].max_age == 5
