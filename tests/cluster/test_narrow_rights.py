@@ -47,7 +47,7 @@ def run(site, user, line, text=None):
         ("watch /a/ --recursive --rev {first} --count 2", "second", b"second"),
         ("revert /a/ --to {first} --yes", "", b"first"),
         ("import - --format json --prefix /a/ --replace", "", b"third"),
-        ("del /a/ --recursive", "", None),
+        ("del /a --recursive", "", None),
     ],
 )
 def test_a_command_for_paths_leaves_out_the_key_that_a_prefix_lacks(site, line, shown, left):
@@ -65,7 +65,8 @@ def test_the_paths_beside_and_above_a_prefix_stay_closed(site):
     with Client(keys=site[1] / "a.key", timeout_seconds=60) as client:
         for path in ("/", "/a-b", "/b"):
             for ask in (client.walk, client.usage, client.history.log, client.delete_tree, client.watch_tree):
-                with pytest.raises(PermissionDenied):
+                is_root_deleted = path == "/" and ask == client.delete_tree
+                with pytest.raises(EmptyKey if is_root_deleted else PermissionDenied):
                     list(ask(path))
 
 
