@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli
-from kvstore.client import Client, PermissionDenied
+from kvstore.client import Client, EmptyKey, PermissionDenied
 from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster
 
