@@ -6,6 +6,7 @@ Knows the blocking client, and nothing of files.
 from __future__ import annotations
 
 import time
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -72,12 +73,18 @@ class Paced:
 
         `likely` has the values that the keys probably have.
         """
-        start, count, values = 0, _WIDTH, likely or {}
+        stored, unknown = self._survey(paths, below)
+        places: dict[bytes, int] = {}
+        if below:
+            yield from ((path, item) for _place, path, item in stored)
+        else:
+            places = {path: place for place, path, _item in stored}
+        paths, start, count, values = sorted([*places, *unknown]), 0, _WIDTH, likely or {}
         while some := paths[start : start + count]:
             sizes = [*accumulate(2 * len(path) + len(values.get(path, b"")) for path in some)]
             some = some[: max(1, sum(size <= PIECE_BYTES for size in sizes))]
             try:
-                found = [*self._read_at_once(some, below, max(PIECE_BYTES, sizes[0]))]
+                found = [*self._read_at_once(some, below, max(PIECE_BYTES, sizes[0]), places)]
             except TooLarge:
                 if len(some) == 1:
                     raise
@@ -86,8 +93,36 @@ class Paced:
             yield from found
             start, count = start + len(some), _next_count(len(some), [item for _path, item in found])
 
+    def _survey(
+        self, paths: Sequence[bytes], below: bytes
+    ) -> tuple[list[tuple[int, bytes, KeyValue]], list[bytes]]:
+        """Returns what read() yields, without values, and the paths about which that says nothing.
+
+        Each record comes with its place. Two places follow each other only if no key is stored between them.
+        """
+        from kvstore.client.history.survey import SURVEYED_KEYS, survey_steps
+        from kvstore.client.ops.packing import pieces_of
+
+        stored, unknown, offset = [], [], 0
+        starts = sorted(path + below for path in paths)
+        # An answer may have twice as many keys as are sought.
+        for some in pieces_of(starts, len, most_writes=SURVEYED_KEYS, most_bytes=PIECE_BYTES // 2):
+            ends = [prefix_range(start)[1] if below else start + b"\0" for start in some]
+            records = self.run(partial(survey_steps, some[0], max(ends), len(some)))
+            if records is None:
+                unknown += [start.removesuffix(below) for start in some]
+                continue
+            keys = [item.key for item in records]
+            for start, end in zip(some, ends, strict=True) if keys else ():
+                at = bisect_left(keys, start)
+                while at < len(keys) and keys[at] < end:
+                    stored.append((offset + at, start.removesuffix(below), records[at]))
+                    at += 1
+            offset += len(keys) + 1
+        return stored, unknown
+
     def _read_at_once(
-        self, paths: Sequence[bytes], below: bytes, size_bytes: int
+        self, paths: Sequence[bytes], below: bytes, size_bytes: int, places: Mapping[bytes, int]
     ) -> Iterator[tuple[bytes, KeyValue]]:
         from kvstore.client import Operation
         from kvstore.client.ops.packing import in_groups
@@ -95,19 +130,40 @@ class Paced:
         if below and len(paths) == 1:
             yield from ((paths[0], item) for item in self.prefix(paths[0] + below, keys_only=True))
             return
+        runs = _runs(paths, places)
         reads = [
-            Operation.prefix(path + below, limit=_WIDTH * _WIDTH, keys_only=True)
+            Operation.prefix(run[0] + below, limit=_WIDTH * _WIDTH, keys_only=True)
             if below
-            else Operation.get(path)
-            for path in paths
+            else Operation.range(run[0], run[-1] + b"\0", limit=len(run))
+            if len(run) > 1
+            else Operation.get(run[0])
+            for run in runs
         ]
         txn = self.client.txn().then(*in_groups(reads, _WIDTH))
         groups: list[Any] = self.ask(txn.commit, size_bytes).results
-        for path, found in zip(paths, (each for group in groups for each in group.results), strict=True):
-            if below and found.more:
-                yield from self._read_at_once([path], below, size_bytes)
-            elif found is not None:
-                yield from ((path, item) for item in (found.items if below else [found]))
+        for run, found in zip(runs, (each for group in groups for each in group.results), strict=True):
+            if not below and len(run) == 1:
+                yield from [(run[0], found)] if found else ()
+            elif found.more:
+                yield from self._read_at_once(run, below, size_bytes, {})
+            elif below:
+                yield from ((run[0], item) for item in found.items)
+            else:
+                sought = set(run)  # another key may have come between them
+                yield from ((item.key, item) for item in found.items if item.key in sought)
+
+
+def _runs(paths: Sequence[bytes], places: Mapping[bytes, int]) -> list[list[bytes]]:
+    """Groups the keys that are stored next to each other. A key without a place stays alone."""
+    runs: list[list[bytes]] = []
+    following = None
+    for path in paths:
+        place = places.get(path)
+        if place is None or place != following:
+            runs.append([])
+        runs[-1].append(path)
+        following = None if place is None else place + 1
+    return runs
 
 
 def _next_count(count: int, found: Sequence[KeyValue]) -> int:

@@ -7,15 +7,17 @@ later revision would leave the keys half written.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import accumulate
 from typing import Final, NamedTuple
 
 from kvstore.base.codes import QUOTA_TEXT
 from kvstore.client.ops.call import read_call
+from kvstore.client.ops.packing import in_groups
 from kvstore.client.ops.quotas import Quota, decode_binding_quotas
 from kvstore.client.ops.txn import Compare, Operation, Tree, transaction_call
 from kvstore.client.steps import Steps
-from kvstore.errors import BadRequest, QuotaExceeded
+from kvstore.errors import BadRequest, PermissionDenied, QuotaExceeded
 from kvstore.protocol import limits
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
 
@@ -38,7 +40,8 @@ class Growth(NamedTuple):
 
 def growth(key: bytes, before: bytes | None, after: bytes | None) -> Growth:
     """The values are None where the key does not exist."""
-    old_bytes, new_bytes = (0 if value is None else len(key) + len(value) for value in (before, after))
+    old_bytes = 0 if before is None else len(key) + len(before)
+    new_bytes = 0 if after is None else len(key) + len(after)
     return Growth(new_bytes - old_bytes, (after is not None) - (before is not None), key)
 
 
@@ -50,11 +53,17 @@ def rights_steps(keys: Sequence[bytes]) -> Steps[None]:
     start = 0
     while some := keys[start : start + _PROBED_KEYS]:
         some = some[: sum(size <= _PROBED_BYTES for size in accumulate(map(len, some)))]
-        deletes = [*map(Operation.delete, some)]
-        groups = (deletes[at : at + _KEYS_IN_GROUP] for at in range(0, len(some), _KEYS_IN_GROUP))
         never = Compare.mod_revision(some[0], "<", 0)
-        yield transaction_call(Tree((never,), tuple(Operation.nested(then=group) for group in groups)))
         start += len(some)
+        if len(some) > _KEYS_IN_GROUP:
+            with suppress(PermissionDenied):  # for keys between them
+                yield transaction_call(
+                    Tree((never,), (Operation.delete_range(min(some), max(some) + b"\0"),))
+                )
+                continue
+        yield transaction_call(
+            Tree((never,), tuple(in_groups([*map(Operation.delete, some)], _KEYS_IN_GROUP)))
+        )
 
 
 def room_steps(revisions: Sequence[Sequence[Growth]]) -> Steps[None]:

@@ -16,8 +16,9 @@ from kvstore.client import both
 from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.both import AnyClient, Commands, Run
 from kvstore.client.history import undo
+from kvstore.client.history.difference import diff_steps
 from kvstore.client.history.log import after, log_steps, spelling_steps
-from kvstore.client.history.past import Past, diff_steps, revision_steps
+from kvstore.client.history.past import Past, revision_steps
 from kvstore.client.history.purge import purge_steps
 from kvstore.client.history.spans import Keys, Match, When, check_when, keys_of
 from kvstore.client.history.stamps import read_steps, stamps_steps

@@ -1,4 +1,4 @@
-"""Reads of the past: the revision of a time, keys as they were, and the difference between two moments.
+"""Reads of the past: the revision of a time, and keys as they were.
 
 May know: calls, steps and pages. A read goes to the store's own history first, and then to the kept paths.
 """
@@ -81,12 +81,6 @@ def records_steps(
         pager.took(page)
         records += page.items
     return records
-
-
-def diff_steps(keys: Keys, start: When, end: When | None) -> Steps[list[KeyChange]]:
-    earlier = yield from records_steps(keys, (yield from revision_steps(keys, start)))
-    later = yield from records_steps(keys, 0 if end is None else (yield from revision_steps(keys, end)))
-    return differences(earlier, later)
 
 
 def differences(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> list[KeyChange]:
