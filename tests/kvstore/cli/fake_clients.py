@@ -11,6 +11,7 @@ from typing import Any
 
 import msgpack
 
+from kvstore.base.codes import KEYS_ONLY
 from kvstore.client import (
     Child,
     ChildrenResult,
@@ -28,6 +29,7 @@ from kvstore.client import (
 )
 from kvstore.client.ops.snapshot import TakenSnapshot
 from kvstore.client.ops.txn import TxnResult
+from kvstore.client.range_results import decode_range
 from kvstore.errors import EmptyKey, Fenced, PermissionDenied
 from kvstore.protocol import DELETE, PUT, TXN, prefix_range
 
@@ -230,13 +232,20 @@ class FakeClient:
         return FakeTransaction(self)
 
     def _run(self, steps: Any, timeout_seconds: float = 0) -> Any:
-        """Runs steps that make at most one call: a transaction, or a read of stamps, which are unknown."""
+        """Runs steps of ranges, transactions, and reads of stamps, which are unknown."""
         try:
-            [asked] = next(steps).decode.args
-            steps.send([None] * asked if type(asked) is int else self.txn().then(*asked.operations).commit())
+            call = next(steps)
+            while True:
+                call = steps.send(self._answer(call))
         except StopIteration as end:
             return end.value
-        raise AssertionError("the steps go on")
+
+    def _answer(self, call: Any) -> Any:
+        if call.decode is decode_range:
+            _, key, end, limit, revision, flags = msgpack.unpackb(call.body)
+            return self.range(key, end, limit=limit, revision=revision, keys_only=bool(flags & KEYS_ONLY))
+        [asked] = call.decode.args
+        return [None] * asked if type(asked) is int else self.txn().then(*asked.operations).commit()
 
     def compact(self, revision: int) -> CompactResult:
         self._cluster.compacted.append(revision)
