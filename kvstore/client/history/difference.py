@@ -1,7 +1,7 @@
 """The difference between two moments.
 
 May know: the log, and reads of the past. The log names the keys that may differ. Only where it no longer
-does, or is longer than the path, are all keys compared.
+does, is longer than the path, or names many keys, are all keys compared.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from kvstore.base.codes import KEYS_ONLY
 from kvstore.client.history.log import page_steps
 from kvstore.client.history.past import differences, read_past, records_steps, revision_steps
 from kvstore.client.history.spans import Keys, When
@@ -21,7 +22,7 @@ from kvstore.protocol import history
 
 type Versions = tuple[list[KeyValue], list[KeyValue]]  # at two revisions
 
-_FEW_KEYS: Final = 16  # cost less than a look at the log
+_FEW_KEYS: Final = 16  # a path with so few is read whole, and so many changed keys are read one by one
 _KEYS_FOR_A_PAGE: Final = 8192  # a full page of the log takes half as long as comparing this many keys
 
 
@@ -52,34 +53,37 @@ def _logged_steps(keys: Keys, first: int, last: int) -> Steps[Versions | None]:
         yield from read_past(
             range_call(span, "linearizable", revision=revision, limit=1, keys_only=True, uncounted=True)
         )
-    changes = yield from _changes_steps(span, first, last, 1 + present.count // _KEYS_FOR_A_PAGE)
-    if changes is None:
+    changed = yield from _changed_steps(span, first, last, present.count)
+    if changed is None:
         return None
-    earlier = [each.before for each in changes if each.before]
-    later = [each.after for each in changes if each.after]
-    for key, _end in own:
-        with suppress(PermissionDenied):  # a right to the keys below a path does not cover its own key
+    earlier: list[KeyValue] = []
+    later: list[KeyValue] = []
+    for key in [*sorted(changed), *(key for key, _end in own)]:
+        try:
             earlier += yield from records_steps(Keys(key, "key"), first)
             later += yield from records_steps(Keys(key, "key"), last)
+        except PermissionDenied:
+            if key in changed:  # a right to the keys below a path does not cover its own key
+                raise
     return earlier, later
 
 
-def _changes_steps(
-    span: tuple[bytes, bytes], first: int, last: int, pages: int
-) -> Steps[list[KeyChange] | None]:
-    """Sums up the changes of each key. Returns None unless so many pages of the log have them all."""
-    changes: dict[bytes, KeyChange] = {}
+def _changed_steps(span: tuple[bytes, bytes], first: int, last: int, count: int) -> Steps[set[bytes] | None]:
+    """Returns the keys that have changed. None if the log lacks some, or a read of all `count` costs less.
+
+    It asks for no values, since a busy key has had many in between.
+    """
+    changed: set[bytes] = set()
     newest, from_key = last, b""
-    for _ in range(pages):
-        body = history.log_body(*span, newest=newest, from_key=from_key, oldest=first + 1)
+    for _ in range(1 + count // _KEYS_FOR_A_PAGE):
+        body = history.log_body(
+            *span, KEYS_ONLY, newest=newest, from_key=from_key, oldest=first + 1, limit=count
+        )
         page = yield from page_steps(body)
-        if page.floor > first:
+        changed.update(change.key for _revision, change in page.rows)
+        if page.floor > first or len(changed) > _FEW_KEYS:
             return None
-        for _revision, change in page.rows:  # the newest first
-            if change.before is None and change.kind != "created":
-                return None
-            changes[change.key] = changes.get(change.key, change)._replace(before=change.before)
         if page.next is None:
-            return [*changes.values()]
+            return changed
         newest, from_key = page.next
     return None

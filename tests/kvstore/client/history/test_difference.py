@@ -52,6 +52,14 @@ def test_one_change_costs_the_same_in_a_larger_path(cluster, client, ask):
     assert costs[1][0] == costs[0][0] and costs[1][1] < 2 * costs[0][1]
 
 
+def test_the_values_that_a_busy_key_had_in_between_are_not_read(cluster, client):
+    [node], then = cluster.nodes.values(), fill(client, 50)
+    for number in range(30):
+        client.put("/app/007", str(number % 10) * 10_000)
+    node.answered_bytes = 0
+    assert len(client.history.diff("/app", then)) == 1 and node.answered_bytes < 20_000
+
+
 @pytest.mark.parametrize("is_kept", [False, True])
 @pytest.mark.parametrize("seed", draws(range(3)))
 def test_the_log_gives_the_difference_of_all_keys(client, monkeypatch, seed, is_kept):
