@@ -70,9 +70,13 @@ def a_snapshot_forgets_when_sessions_were_used(monkeypatch):
 
 
 def a_founder_goes_by_whom_it_reaches_now(monkeypatch):
-    release = Meetings.release
+    def forgetful(meetings, blank, release=Meetings.release):
+        meetings.home = meetings.home._replace(awaits_all=False)
+        meetings._reached_at.clear()
+        release(meetings, blank)
+
     monkeypatch.setattr(Meetings, "answer", lambda *_: None)
-    monkeypatch.setattr(Meetings, "release", lambda it, blank: it._reached_at.clear() or release(it, blank))
+    monkeypatch.setattr(Meetings, "release", forgetful)
 
 
 @pytest.mark.full

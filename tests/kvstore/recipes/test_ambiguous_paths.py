@@ -36,16 +36,16 @@ USES = {
 
 @pytest.mark.parametrize("use", USES)
 def test_a_bare_path_is_refused_only_while_it_is_ambiguous(either, use):
-    client = either.client()
+    client, path = either.client(), "app" if use == "delete_tree" or "part" in use else "app/"
     either.do(client.put, "/app/y", "1")
     either.do(client.put, "app-x", "1")
     for key in ("app", "app/x"):
         either.do(client.put, key, "1")
         with pytest.raises(AmbiguousPath, match="write '/app'"):
-            either.do(USES[use], client, "app/")
+            either.do(USES[use], client, path)
         assert either.do(client.get, "/app/y") and either.do(client.delete, key).deleted
     if use != "a new user":  # the fake cluster has no addresses of members
-        either.do(USES[use], client, "app/")
+        either.do(USES[use], client, path)
 
 
 def test_a_part_has_no_bare_keys_and_its_copy_checks_its_path(either):

@@ -121,9 +121,8 @@ def test_a_loop_gets_all_keys_that_were_asked_for_or_an_error(cluster):
         client = whole.under("/app")
         for number in range(6):
             client.put(f"/{number}", bytes(1_000_000))
-        with pytest.raises(TooLarge, match=r"only \d of these keys: loop over pages"):
-            list(client.prefix("/"))
-        with pytest.raises(TooLarge):
-            list(client.prefix("/", limit=6))
+        assert len([*client.prefix("/")]) == len([*client.prefix("/", limit=6)]) == 6
+        with pytest.raises(TooLarge, match=r"only \d of these keys: use prefix"):
+            [item for page in client.pages("/", sort_by="mod") for item in page]
         assert [item.key for item in client.prefix("/", limit=2)] == [b"/0", b"/1"]
         assert len([item for page in client.pages("/") for item in page]) == 6

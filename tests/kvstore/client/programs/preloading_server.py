@@ -1,4 +1,4 @@
-"""a forked child: gunicorn with `preload_app`, Celery, `multiprocessing`"""
+"""a forked child: gunicorn with `preload_app`, Celery"""
 
 import http.client
 import multiprocessing

@@ -1,4 +1,4 @@
-"""an argument for a process that is not forked (`spawn`, `forkserver`)"""
+"""a child of `multiprocessing`"""
 
 import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
