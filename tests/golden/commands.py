@@ -186,6 +186,7 @@ def version_7(log: Log, apply: Callable[[bytes], object]) -> None:
     for body in *version_bodies(7, now_ms), *(leases.grant_body(0, 0, 0, 60, lease) for lease in (93, 94)):
         apply(body)
     do(*[rate(b"/wide", 200, 60_000)] * 150, rate(b"/runs", 5000, 60_000), rate(b"/n", 2, 1000))
+    do(add())  # its stamp says what it is
     do(enqueue(*[b"small"] * 8, bytes(300), name=b"/w"), enqueue(b"due", name=b"/w", delay_ms=5, priority=1))
     do(enqueue(b"marked", name=b"/w", once=b"mark", once_ms=5000))
     apply(set_quota_body(0, 0, 0, b"/w", 0, 1))
