@@ -81,12 +81,15 @@ def test_a_long_absent_voter_elects_a_member_that_it_has_never_heard_of():
 def test_a_replica_without_the_right_key_gets_nothing(site, has_key, caplog):
     use_keys(site)
     make_key_file(site.path / "other")
+    first, _, third = site.found("n1", "n2", "n3")
+    third.stop()
+    shutil.rmtree(site.path / "n3")
+    known = first.members.storage_ids["n3"]
     outsider = site.start("n3", "n1", "n2", keys=site.path / "other" if has_key else None)
-    first, _ = site.start("n1", "n2", "n3"), site.start("n2", "n1", "n3")
-    assert add(first, 5) == 5
+    assert add(first, 1) == 6
     until(lambda: "peer=n3 reason='it has another key, or none" in caplog.text)
     assert (outsider.leader_id, outsider.read_local(b"")) == (None, b"0")
-    assert "n3" not in first.members.storage_ids
+    assert first.members.storage_ids["n3"] == known
 
 
 def test_a_key_file_is_private_and_never_replaced(tmp_path):
@@ -153,7 +156,7 @@ from tests.raft.replicas import Adder
 
 def make():
     return Replica("n1", Adder(), members={"n1": sys.argv[1]}, storage=sys.argv[2], forwards=True,
-                   keys=sys.argv[3] or None)
+                   keys=sys.argv[3] or None, insecure=True)
 
 parent, child = socket.socketpair()
 with make() as replica:
