@@ -22,7 +22,8 @@ from kvstore.protocol import history
 
 type Versions = tuple[list[KeyValue], list[KeyValue]]  # at two revisions
 
-_FEW_KEYS: Final = 16  # a path with so few is read whole, and so many changed keys are read one by one
+_FEW_KEYS: Final = 16  # a path of up to this many keys is cheaper to read than its log
+_MAX_CHANGED_KEYS: Final = 16  # each costs two requests
 _KEYS_FOR_A_PAGE: Final = 8192  # a full page of the log takes half as long as comparing this many keys
 
 
@@ -81,7 +82,7 @@ def _changed_steps(span: tuple[bytes, bytes], first: int, last: int, count: int)
         )
         page = yield from page_steps(body)
         changed.update(change.key for _revision, change in page.rows)
-        if page.floor > first or len(changed) > _FEW_KEYS:
+        if page.floor > first or len(changed) > _MAX_CHANGED_KEYS:
             return None
         if page.next is None:
             return changed

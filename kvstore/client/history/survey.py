@@ -18,7 +18,7 @@ _FEW_KEYS: Final = 60  # are not worth two more requests
 
 
 def survey_steps(start: bytes, end: bytes, sought: int) -> Steps[list[KeyValue] | None]:
-    """Returns the records of a range in which so many keys are sought, without their values.
+    """Lists a range without its values. `sought` is the number of keys that the caller wants from it.
 
     Returns None if the user may not read all of it, or if it mostly has other keys.
     """

@@ -1,4 +1,4 @@
-"""Locks, semaphores and elections: which there are, who holds them, since when, and who waits.
+"""Locks, semaphores and elections: their names, their holders with start times, and their waiters.
 
 May know: the client, and from it which keys are contenders. A lock is nothing but the keys
 of its contenders. So locks are found through leases, and each is read as its contenders read it. Only

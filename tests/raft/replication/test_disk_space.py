@@ -1,4 +1,4 @@
-"""How often a node looks at the room on its disk, and who has filled it."""
+"""How often a node checks its free disk space, and whether other programs have used it up."""
 
 from __future__ import annotations
 
