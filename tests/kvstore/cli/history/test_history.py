@@ -627,6 +627,7 @@ def test_an_undo_fails_if_it_leaves_out_a_setting_but_not_for_a_lease(desk):
         desk(f"undo {mistake} -y")
     desk.put("a", "2")
     desk(f"undo {mistake} -y", expect=exit_codes.REFUSED)
+    assert desk.values["a"] == b"2"
 
 
 @pytest.mark.parametrize("option", ["", "--replace", "--if-absent"])

@@ -135,13 +135,13 @@ def test_a_refusal_names_the_queue_or_job_and_none_of_its_keys(world, site):
 
 
 def test_the_workers_of_a_queue_are_those_that_hold_a_job_or_wait(world, site):
-    busy, lease = Queue(world.root, "/app/work/busy"), world.root.grant_lease(600).id
+    busy, lease = Queue(world.root, "/app/mail/busy"), world.root.grant_lease(600).id
     busy.put("a", "b")
     for name in ("busy", "idle"):
-        world.root.put(f"/app/work/{name}/takers/{lease:x}", "delays", lease=lease)
+        world.root.put(f"/app/mail/{name}/takers/{lease:x}", "delays", lease=lease)
     with busy.take():
-        rows = site.browser("ann").ok("queues?path=/app/work")["queues"]
-    assert [(row["name"], row["workers"]) for row in rows] == [("/app/work/busy", 2), ("/app/work/idle", 1)]
+        rows = site.browser("ann").ok("queues?path=/app/mail")["queues"]
+    assert [(row["name"], row["workers"]) for row in rows] == [("/app/mail/busy", 2), ("/app/mail/idle", 1)]
 
 
 def test_large_dead_jobs_get_their_beginnings_over_several_answers(world, site, monkeypatch):
