@@ -20,7 +20,7 @@ from tests.actors.world import Node, Note, SocketWorld, pump
 ROOT = Path(__file__).resolve().parents[2]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("queues", ["small", "as in service"])
 def test_a_node_lives_when_connections_break_whose_queues_are_full(queues: str) -> None:
     """libzmq aborts the process if it is to send a heartbeat of ZMTP then, or to answer one."""
@@ -34,7 +34,7 @@ def test_a_node_lives_when_connections_break_whose_queues_are_full(queues: str) 
     assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_client_that_vanished_without_a_word_is_forgotten(sockets: SocketWorld) -> None:
     """Nothing is sent to it or by it, and its place among the connections is free again."""
     service = Service(sockets, TransportLimits(client_heartbeat_seconds=0.1, publisher_stall_seconds=0.3))

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-import pytest
-
 from actors import Actor, Address, System, SystemClock
 from tests.actors.proxy import Proxy
 from tests.actors.world import CLUSTER_ID, Note, Recorder, SocketWorld, World, make_codec, pump
@@ -36,7 +34,6 @@ def send(actor: Actor, *messages: object) -> None:
     actor.flush()
 
 
-@pytest.mark.full
 def test_what_is_express_overtakes_what_is_large(sockets: SocketWorld) -> None:
     (first, sender), (second, receiver) = (make_system(sockets, name) for name in ("n1", "n2"))
     with Proxy(second.endpoint("peer"), bytes_per_second=4 * MEBIBYTE) as slow:

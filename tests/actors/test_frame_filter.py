@@ -35,7 +35,6 @@ class Runs:
 WORDS = st.integers(0, 2**64 - 1)
 
 
-@pytest.mark.full
 @given(WORDS, WORDS, WORDS, NAMES, NAMES, NAMES, NAMES)
 def test_a_header_comes_back(
     cluster_id: int, incarnation: int, storage_id: int, a: str, b: str, c: str, d: str

@@ -7,7 +7,6 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import pytest
 import zmq
 
 from actors import HomeTransport, TransportLimits, WorkerTransport, bind_listener, sockets
@@ -60,7 +59,6 @@ def test_so_has_the_link_between_the_processes_of_a_node() -> None:
             home.close()
 
 
-@pytest.mark.full
 def test_a_node_without_room_for_the_threads_of_libzmq_says_so() -> None:
     """libzmq would abort the process."""
     ended = subprocess.run(

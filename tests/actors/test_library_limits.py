@@ -75,7 +75,6 @@ def test_the_only_deadline_may_be_years_ahead(world):
     assert actor.events[1:] == [("message", ("n1", ""), Note(1))]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("state", ["new", "started"])
 def test_a_system_from_before_a_fork_says_so_in_the_child(state):
     done = subprocess.run([sys.executable, "-c", FORK, state], capture_output=True, text=True, timeout=60)

@@ -114,7 +114,6 @@ MESSAGES = (
 )
 
 
-@pytest.mark.full
 @given(st.lists(MESSAGES, max_size=8))
 @settings(max_examples=60, deadline=None)
 def test_messages_come_back_as_they_were_by_both_ways(messages: list[object]) -> None:
@@ -130,6 +129,7 @@ def test_messages_come_back_as_they_were_by_both_ways(messages: list[object]) ->
                 assert type(message.bodies) is list
 
 
+@pytest.mark.nightly
 @given(st.lists(MESSAGES, min_size=1, max_size=5))
 @settings(max_examples=30, deadline=None)
 def test_frames_of_single_messages_join_to_the_frame_of_all(messages: list[object]) -> None:

@@ -160,7 +160,6 @@ def test_the_number_of_names_is_bounded_and_unused_ones_make_way(server: NameSer
     asked.close()
 
 
-@pytest.mark.full
 def test_a_new_connection_is_led_to_the_last_good_answer_though_the_server_fails(server: NameServer) -> None:
     server.addresses = {"n2": ("10.0.0.2",)}
     asked = Names()
@@ -269,7 +268,6 @@ def test_a_port_is_bound_to_the_address_of_a_name_that_this_machine_has(
     node.close()
 
 
-@pytest.mark.full
 def test_a_peer_is_connected_though_its_name_is_known_late(sockets: SocketWorld, server: NameServer) -> None:
     first, second = Node(sockets, "n1"), Node(sockets, "n2")
     second.system.connect_peer("n1", first.endpoint)
@@ -283,7 +281,6 @@ def test_a_peer_is_connected_though_its_name_is_known_late(sockets: SocketWorld,
         node.close()
 
 
-@pytest.mark.full
 def test_a_peer_that_restarts_at_another_address_is_found_there(
     sockets: SocketWorld, server: NameServer
 ) -> None:
@@ -303,7 +300,6 @@ def test_a_peer_that_restarts_at_another_address_is_found_there(
         node.close()
 
 
-@pytest.mark.full
 def test_a_node_that_now_has_the_old_address_of_a_peer_is_not_taken_for_it(
     sockets: SocketWorld, server: NameServer
 ) -> None:

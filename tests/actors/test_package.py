@@ -20,7 +20,6 @@ def test_there_is_no_other_name() -> None:
         actors.Actress  # noqa: B018
 
 
-@pytest.mark.full
 def test_the_look_up_of_names_loads_nothing_else() -> None:
     code = (
         "import actors.host_lookup, sys; print([name for name in sys.modules if name.startswith('actors')])"

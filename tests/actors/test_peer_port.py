@@ -271,7 +271,6 @@ def test_a_stopped_peer_stalls_nobody(sockets: SocketWorld) -> None:
         node.close()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("is_idle", [False, True], ids=["busy", "idle"])
 def test_a_peer_that_vanished_without_a_word_is_noticed(sockets: SocketWorld, is_idle: bool) -> None:
     """The kernel breaks a connection whose other end acknowledges nothing, and a new one is made."""

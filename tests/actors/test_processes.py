@@ -16,7 +16,6 @@ from tests.nobody import nobody
 ROOT = Path(__file__).resolve().parents[2]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("peers", ["none", "dead and deaf", "stopped"])
 def test_a_process_ends_after_sigterm_whatever_its_peers_do(sockets: SocketWorld, peers: str) -> None:
     """Neither a wait without end, nor frames for peers that will never read them, hold it up."""

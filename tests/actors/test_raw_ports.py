@@ -199,7 +199,6 @@ def test_connections_are_bounded_and_those_beyond_wait(sockets: SocketWorld) -> 
     service.system.close()
 
 
-@pytest.mark.full
 def test_of_a_crowd_as_many_are_let_in_as_there_are_places(sockets: SocketWorld) -> None:
     """Though all come at once, and again whenever they were refused."""
     service = Service(sockets, TransportLimits(client_connections=3, client_handshake_seconds=0.2))

@@ -114,7 +114,6 @@ def test_large_frames_behind_many_small_ones_count_with_their_own_size():
 
 
 @on_linux
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("limit", "size_bytes"),
     [({"client_connections": 6}, 1), ({"unread_bytes": 4 * MEBIBYTE}, MEBIBYTE)],

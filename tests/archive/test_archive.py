@@ -24,6 +24,7 @@ def client_of(cluster):
     return Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=WAIT_SECONDS)
 
 
+@pytest.mark.nightly
 def test_a_cluster_that_is_destroyed_under_load_comes_back(tmp_path):
     assert disaster(tmp_path, random.Random(1), kills=1, calm_seconds=1).revision > 1
 
@@ -95,6 +96,7 @@ def assent(tmp_path_factory):
         yield found
 
 
+@pytest.mark.nightly
 def test_only_who_may_read_all_keys_gets_the_log(assent, tmp_path):
     assent.run("user", "add", "app", "--write", "/", "--file", tmp_path / "app.key")
     assent.run("user", "add", "backup", "--read-prefix", "", "--file", tmp_path / "backup.key")
@@ -140,6 +142,7 @@ def test_only_who_may_read_all_keys_gets_the_log(assent, tmp_path):
     )
 
 
+@pytest.mark.nightly
 def test_the_cluster_expects_an_archive_until_an_operator_ends_that(assent, tmp_path):
     def expected():
         with client_of(assent.cluster) as client:
@@ -163,6 +166,7 @@ def test_the_cluster_expects_an_archive_until_an_operator_ends_that(assent, tmp_
     assert expected() == []
 
 
+@pytest.mark.nightly
 def test_an_encrypted_archive_in_object_storage(assent, tmp_path):
     address, key = f"s3://{BUCKET}/secret", ("--encryption-key", tmp_path / "key")
     assent.run("snapshot", "new-key", tmp_path / "key")
@@ -178,6 +182,7 @@ def test_an_encrypted_archive_in_object_storage(assent, tmp_path):
         assert client.get("/secret").value == b"1"
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_terminated", [False, True])
 def test_an_archiver_whose_storage_hangs_ends(assent, is_terminated):
     hangs, is_freed = threading.Event(), threading.Event()
@@ -202,6 +207,7 @@ def test_an_archiver_whose_storage_hangs_ends(assent, is_terminated):
     assert is_terminated or "no change could be saved" in own.log.read_text()
 
 
+@pytest.mark.nightly
 def test_single_backups_in_object_storage(assent, tmp_path):
     address = f"s3://{BUCKET}/single/one"
     revision = assent.json("snapshot", "save", address)["revision"]
@@ -214,6 +220,7 @@ def test_single_backups_in_object_storage(assent, tmp_path):
     assert assent.json("snapshot", "inspect", file)["revision"] == revision
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("address", "variables", "code", "said"),
     [

@@ -47,6 +47,7 @@ def serve(monkeypatch):
         yield serve
 
 
+@pytest.mark.nightly
 def test_a_scratch_file_is_stored_whole_where_all_who_open_it_share_its_offset(serve, monkeypatch):
     objects, real = serve(), io.open
 
@@ -62,6 +63,7 @@ def test_a_scratch_file_is_stored_whole_where_all_who_open_it_share_its_offset(s
     assert objects == {"assent/name": b"content"}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_folder", [True, False])
 def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch, has_folder):
     old, new, may_list = f"{7:016x}", f"{8:016x}", threading.Event()
@@ -76,11 +78,13 @@ def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch,
         may_list.set()
 
 
+@pytest.mark.nightly
 def test_only_the_head_of_an_object_is_read(serve):
     serve(objects={"assent/name": b"content"})
     assert [Bucket(ADDRESS).head("name", size) for size in (3, 99)] == [b"con", b"content"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("may_read", [True, False])
 def test_a_single_backup_that_is_stored_short_is_noticed(serve, tmp_path, may_read):
     class Cutting(dict):
@@ -99,6 +103,7 @@ def test_a_single_backup_that_is_stored_short_is_noticed(serve, tmp_path, may_re
     assert list(objects) == ["assent/good"]
 
 
+@pytest.mark.nightly
 def test_renewed_credentials_are_read(serve, tmp_path, monkeypatch):
     file, valid = tmp_path / "credentials", []
     objects = serve(lambda verb, key, signed: None if f"={valid[-1]}/" in signed else (400, "ExpiredToken"))
@@ -112,23 +117,27 @@ def test_renewed_credentials_are_read(serve, tmp_path, monkeypatch):
     assert len(objects) == 2
 
 
+@pytest.mark.nightly
 def test_rights_for_one_path_are_enough_to_find_an_archive(serve):
     serve(lambda verb, key, signed: None if key.startswith("assent/") else (403, "AccessDenied"))
     assert archive_at(ADDRESS).sizes() == {}
 
 
+@pytest.mark.nightly
 def test_a_path_that_looks_like_an_empty_object_is_an_archive(serve):
     serve(objects={"assent/archive.json": b"{}"}, version="1")
     assert archive_at(ADDRESS) is not None
     assert Bucket(f"s3://{BUCKET}").has("assent")  # so `snapshot save` does not cover the archive
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("objects", [{"assent": b""}, {"assent": b"backup", "assent/other": b"x"}])
 def test_a_real_object_is_a_single_backup(serve, objects):
     serve(objects=objects, version="1")
     assert archive_at(ADDRESS) is None
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("version", "keeps"), [("1", True), ("null", False), ("", False)])
 def test_a_write_tells_whether_the_bucket_keeps_versions(serve, version, keeps):
     serve(version=version)
@@ -137,6 +146,7 @@ def test_a_write_tells_whether_the_bucket_keeps_versions(serve, version, keeps):
     assert storage.keeps_versions is keeps
 
 
+@pytest.mark.nightly
 def test_a_server_with_habits_of_its_own(serve, monkeypatch):
     answers = {"PUT": (403, "SignatureDoesNotMatch"), "DELETE": (404, "NoSuchKey")}
     serve(lambda verb, key, signed: answers[verb] if "/eu-south-1/" in signed else (403, "AccessDenied"))
@@ -147,6 +157,7 @@ def test_a_server_with_habits_of_its_own(serve, monkeypatch):
         bucket.write("name", b"")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("code", ["", "404", "NotFound"])
 def test_the_404_of_a_proxy_is_no_empty_source(serve, code):
     serve(lambda *_: (404, code))
@@ -157,6 +168,7 @@ def test_the_404_of_a_proxy_is_no_empty_source(serve, code):
         assert not isinstance(raised.value, FileMissing)
 
 
+@pytest.mark.nightly
 def test_only_a_path_without_objects_is_an_empty_source(serve, tmp_path):
     def refusal(verb, key, signed):
         return (403, "AccessDenied") if key.startswith("closed") or key == "unreadable" else None
@@ -178,6 +190,7 @@ def test_the_archive_goes_on_in_a_bucket(serve, tmp_path):
     assert second.machine.revision > first.machine.revision
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("upload", ["piece", "merged piece", "base"])
 def test_an_empty_object_of_a_killed_archiver_costs_no_change(serve, tmp_path, upload):
     objects, root = serve(), Bucket(ADDRESS)
@@ -201,6 +214,7 @@ def test_an_empty_object_of_a_killed_archiver_costs_no_change(serve, tmp_path, u
     assert Replay(root).at_revision(mark.revision).machine.revision == mark.revision
 
 
+@pytest.mark.nightly
 def test_an_empty_log_file_is_not_deleted_while_an_archiver_may_write_it_again(serve):
     name = LogFile(1, 2, Mark()).name
     objects, bucket = serve(objects={f"assent/{name}": b""}), Bucket(ADDRESS)
@@ -222,6 +236,7 @@ def pauses(monkeypatch):
     return taken
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "answer", [(500, "InternalError"), (503, "SlowDown"), (429, "Many"), (400, "RequestTimeout"), None]
 )
@@ -242,6 +257,7 @@ def test_a_passing_error_ends_no_upload_download_or_listing(serve, pauses, tmp_p
     assert Bucket(ADDRESS).sizes() == {"name": 3}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "answer", [(409, "OperationAborted"), (400, "KMS.ThrottlingException"), (404, "NoSuchUpload")]
 )
@@ -251,6 +267,7 @@ def test_a_write_is_repeated_if_the_code_asks_for_it(serve, pauses, answer):
     assert objects == {"assent/name": b"abc"}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("answer", "advice"),
     [
@@ -267,6 +284,7 @@ def test_a_lasting_refusal_gets_its_advice_at_once(serve, pauses, answer, advice
     assert not pauses
 
 
+@pytest.mark.nightly
 def test_an_error_that_lasts_is_told_once_and_ends_the_call(serve, pauses, caplog):
     serve(lambda *_: (500, "InternalError"))
     assert read_source(ADDRESS, None).kind == "unreadable" and not pauses  # a node looks again by itself
@@ -276,6 +294,7 @@ def test_an_error_that_lasts_is_told_once_and_ends_the_call(serve, pauses, caplo
     assert caplog.text.count("event=bucket_call_repeated") == 1
 
 
+@pytest.mark.nightly
 def test_only_a_server_that_has_answered_is_waited_for(serve, pauses, monkeypatch):
     hangs, is_over = threading.Event(), threading.Event()
 

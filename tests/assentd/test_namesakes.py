@@ -13,8 +13,6 @@ import pytest
 
 from tests.project.tree import PACKAGES, ROOT, python_files
 
-pytestmark = pytest.mark.full
-
 # `errors` and `storage` are also modules of Assent's packages.
 FORMS = {
     "module": ("actors.py", "raft.py"),

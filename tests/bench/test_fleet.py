@@ -101,7 +101,6 @@ def test_the_table_names_the_harm_beside_the_ratios():
     )
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("options", "phases"), [([], 4), (["--start-only"], 1)], ids=["all", "start"])
 def test_a_small_fleet_goes_through_its_phases(tmp_path, options, phases):
     output = tmp_path / "fleet.json"

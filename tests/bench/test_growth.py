@@ -32,7 +32,6 @@ def test_a_load_that_fails_fails_the_run_and_the_next_axis_is_measured(monkeypat
     assert "leases-own: something was lost" in said and "`line-own` | 8000" in said
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("name", [name for name in AXES if name.endswith("own")])
 def test_each_axis_of_the_own_client_runs_at_small_sizes(name, monkeypatch):
     monkeypatch.setitem(AXES, name, AXES[name]._replace(sizes=(2, 4), rest_seconds=0.01))

@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 from bench.deployed.programs import ROOT
 from bench.large.__main__ import keeping_logs, rows_of
 from bench.large.logs import Logs
@@ -104,7 +102,6 @@ for seconds in (0.05, 0.5):
     assert [each[2:] for each in Logs.parse({"n1": ended.stdout}).turns] == [(0.5, 0.25, 0)], ended.stderr
 
 
-@pytest.mark.full
 def test_the_kept_logs_of_real_nodes_name_the_leader_that_was_replaced(tmp_path):
     with keeping_logs(tmp_path, tmp_path / "kept") as directory, Assent(directory) as cluster:
         leader = cluster.wait_for_leader()

@@ -1,12 +1,9 @@
 """The benchmark of the recipes runs, without its peers."""
 
-import pytest
-
 from bench.recipes.__main__ import GOALS, main
 from bench.recipes.crowds import CROWDS
 
 
-@pytest.mark.full
 def test_each_work_and_crowd_gets_a_row(capsys):
     assert main(["--alone", "--programs", "2", "--rounds", "1", "--seconds", "0.1", "--crowds", "0.001"]) == 0
     names = [line.split("|")[1].strip(" 0123456789") for line in capsys.readouterr().out.splitlines()]

@@ -1,11 +1,8 @@
 """The benchmark of workers runs, without Node.js and its peer."""
 
-import pytest
-
 from bench.workers.__main__ import main
 
 
-@pytest.mark.full
 def test_a_load_gets_a_rate_for_each_side(capsys):
     assert (
         main(["--sides", "asyncio", "threads", "--loads", "concurrency 16", "--rounds=1", "--scale=0.02"])

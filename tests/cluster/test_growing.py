@@ -25,6 +25,7 @@ def roles(membership: Membership) -> dict[str, str]:
     return {member.name: member.role for member in membership.members}
 
 
+@pytest.mark.nightly
 def test_a_cluster_grows_from_one_to_five_and_shrinks_again_under_load(tmp_path: Path) -> None:
     """The members it began with are all gone in the end; the client learned of the others by itself."""
     with GrowingCluster(tmp_path) as cluster:
@@ -73,6 +74,7 @@ def test_a_dead_node_is_replaced_by_one_command_under_load(tmp_path: Path) -> No
         assert isinstance(answer, protocol.Refusal) and answer.code == protocol.NOT_MEMBER
 
 
+@pytest.mark.nightly
 def test_leadership_moves_under_load_and_no_write_fails(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster, Load(cluster.endpoints) as load:
         for _ in range(4):
@@ -86,6 +88,7 @@ def test_leadership_moves_under_load_and_no_write_fails(tmp_path: Path) -> None:
             load.verify(reader)
 
 
+@pytest.mark.nightly
 def test_a_leader_that_is_told_to_stop_hands_over_first(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster, Load(cluster.endpoints) as load:
         for _ in range(3):
@@ -103,6 +106,7 @@ def test_a_leader_that_is_told_to_stop_hands_over_first(tmp_path: Path) -> None:
             load.verify(reader)
 
 
+@pytest.mark.nightly
 def test_a_wiped_disk_is_refused_under_the_old_name_and_said_on_both_sides(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster:
         with Client(cluster.endpoints, timeout_seconds=10) as client:
@@ -129,6 +133,7 @@ def test_a_wiped_disk_is_refused_under_the_old_name_and_said_on_both_sides(tmp_p
         assert (cluster.status(wiped) or {})["role"] != "leader"
 
 
+@pytest.mark.nightly
 def test_a_waiting_node_does_not_begin_by_itself_and_init_happens_once(tmp_path: Path) -> None:
     with GrowingCluster(tmp_path, ("--election-timeout-ms", "200")) as cluster:
         cluster.launch("n1", "n2", "n3")
@@ -174,6 +179,7 @@ def test_a_waiting_node_does_not_begin_by_itself_and_init_happens_once(tmp_path:
             client.put("/a", "1")
 
 
+@pytest.mark.nightly
 def test_nodes_come_back_without_their_cluster_setting_and_with_an_outdated_one(tmp_path: Path) -> None:
     """What the log says counts; the setting counted once."""
     with GrowingCluster(tmp_path) as cluster:

@@ -7,8 +7,6 @@ import pytest
 from tests.cluster.habit_search import habits_of, has_keys, site_for
 from tests.cluster.habits import SUBSCRIBERS
 
-pytestmark = pytest.mark.full
-
 
 # Release 0.6 fails with 22 (a routing id twice), 183 (a predecessor's answer), 82 (an XSUB with an envelope),
 # 7 (a pipeline of large puts), and with the envelopes of 21 and 17.

@@ -6,7 +6,6 @@ import subprocess
 from contextlib import suppress
 from itertools import product
 
-import pytest
 from click.testing import CliRunner
 
 from bench.peers.etcd_cluster import EtcdCluster, find_etcd
@@ -144,7 +143,6 @@ def moves(directory, random):
                 assert allowed(ours) == wanted, "after the import, which takes no rights along"
 
 
-@pytest.mark.full
 def test_no_move_gives_or_takes_a_right(tmp_path):
     for number, random in enumerate(draws(2)):
         moves(tmp_path / str(number), random)

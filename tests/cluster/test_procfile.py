@@ -22,7 +22,6 @@ from tests.docs.markdown import blocks
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.project.tree import ROOT
 
-pytestmark = pytest.mark.full
 PORT = re.compile(r"(?<=127\.0\.0\.1:)\d+")
 
 
@@ -80,6 +79,7 @@ def test_a_node_comes_back_even_without_its_directory_and_ctrl_c_ends_all(tmp_pa
     )
 
 
+@pytest.mark.nightly
 def test_a_second_start_announces_nothing_and_a_closed_terminal_ends_all(tmp_path):
     log = tmp_path / "log"
     with honcho(tmp_path) as (process, _):
@@ -110,6 +110,7 @@ def is_alive(process):
     return False
 
 
+@pytest.mark.nightly
 def test_a_node_that_cannot_start_ends_all_with_its_reason(tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "n2").write_text("a file")

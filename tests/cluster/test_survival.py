@@ -28,7 +28,8 @@ def test_put_get_and_watch_work_on_each_node(tmp_path: Path) -> None:
             assert client.prefix("/app/").count == 3
 
 
-@pytest.mark.parametrize("lives", [pytest.param(1, marks=pytest.mark.smoke), 3])
+@pytest.mark.nightly(but_first=True)
+@pytest.mark.parametrize("lives", [1, 3])
 def test_all_nodes_killed_and_started_again_have_every_acknowledged_put(tmp_path: Path, lives: int) -> None:
     with ProcessCluster(tmp_path) as cluster:
         for life in range(lives):

@@ -10,7 +10,7 @@ import zmq
 from kvstore import protocol
 from tests.campaigns.memory.nodes import LimitedCluster
 
-pytestmark = [pytest.mark.full, pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")]
+pytestmark = [pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")]
 
 GETS = {
     "json": b'{"op":"get","key":"large"}',

@@ -105,7 +105,7 @@ def test_a_wrong_name_is_seen() -> None:
     assert wrong_in("sum by (job, plane) (assent_raft_term)") == ["plane"]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_rules_do_what_they_say() -> None:
     promtool = program("promtool", "prometheus")
     if promtool is None:  # all that can be said of the cases without it

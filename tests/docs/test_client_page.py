@@ -15,7 +15,6 @@ from tests.docs.tour import COMMAND_SECONDS, environment, undocumented
 from tests.harness.process_cluster import ProcessCluster
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("page", ["client.md", "history.md"])
 def test_its_code_runs(page: str, tmp_path: Path) -> None:
     code = "\n".join(block.text for block in blocks(ROOT / "docs" / page) if block.info == "python")

@@ -6,8 +6,6 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from tests.docs.markdown import ROOT, blocks
 from tests.nobody import nobody
 
@@ -18,7 +16,6 @@ def test_its_code_is_that_of_the_example():
     assert shown and [text for text in shown if text not in example] == []
 
 
-@pytest.mark.full
 def test_its_tests_pass_without_the_usual_cluster(tmp_path):
     with nobody() as usual:
         done = subprocess.run(

@@ -5,8 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from bench.peers.etcd_cluster import EtcdCluster, call, encoded, find_etcd
 from tests.docs.markdown import ROOT, blocks
 from tests.docs.tour import COMMAND_SECONDS, environment, steps
@@ -16,7 +14,6 @@ from tests.harness.process_cluster import ProcessCluster
 PAGE = ROOT / "docs" / "etcd.md"
 
 
-@pytest.mark.full
 def test_its_program_runs() -> None:
     [program] = [block.text for block in blocks(PAGE) if block.info == "python"]
     with assent() as url:
@@ -27,7 +24,6 @@ def test_its_program_runs() -> None:
     assert (done.stdout, done.stderr) == ("b'hello'\n", "")
 
 
-@pytest.mark.full
 def test_an_import_in_two_runs(tmp_path):
     prepare, replace = [step for step in steps([PAGE]) if "--from-etcd" in step.command]
     with (

@@ -6,8 +6,6 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from tests.campaigns.web_servers import replicas
 from tests.docs.markdown import ROOT, blocks
 
@@ -20,7 +18,6 @@ def test_its_code_is_that_of_the_example():
     assert shown and [text for text in shown if text not in example] == []
 
 
-@pytest.mark.full
 def test_its_tests_pass(tmp_path):
     [tests] = [block.text for block in BLOCKS if block.info == "python test"]
     (tmp_path / "test_shop.py").write_text(tests)
@@ -35,6 +32,5 @@ def test_its_tests_pass(tmp_path):
     assert "3 passed" in done.stdout and done.returncode == 0, done.stdout
 
 
-@pytest.mark.full
 def test_two_replicas_outlast_a_leader(tmp_path):
     assert "nothing twice" in replicas.run(tmp_path, kills=1)

@@ -35,7 +35,6 @@ def code_of(page):
     return "\n".join(lines)
 
 
-@pytest.mark.full
 def test_two_processes_of_actors_talk():
     [code] = [block.text for block in blocks_below(DOCS / "reference" / "raft.md", "Actors")]
     ports = iter(free_ports(2))
@@ -50,7 +49,6 @@ def test_two_processes_of_actors_talk():
     assert (done.returncode, done.stdout) == (0, "Hello, Ada!\n"), done.stderr
 
 
-@pytest.mark.full
 def test_the_code_for_users_of_other_systems_runs():
     with TimedCluster() as cluster:
         done = subprocess.run(
@@ -88,7 +86,6 @@ class Reader:
         wait_for(lambda: "chores" in (self.folder / output).read_text(), f"chores in {output}")
 
 
-@pytest.mark.full
 def test_the_first_service_shows_what_the_tour_says(tmp_path):
     page = DOCS / "tour.md"
     service, caller = (block.text for block in blocks(page) if block.info == "python")

@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.docs.markdown import ROOT, blocks
 
 # Tests use no package index. So the clone builds itself, and has only the metadata of Assent.
@@ -26,7 +24,6 @@ def build_wheel(folder, *_, **__):
 """
 
 
-@pytest.mark.full
 def test_the_install_line_works_as_written(tmp_path: Path) -> None:
     clone = tmp_path / "assent"
     clone.mkdir()

@@ -52,7 +52,6 @@ def handle_next(queue, handle):
     return job
 
 
-@pytest.mark.full
 @pytest.mark.posix
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "Ctrl-C"])
 @pytest.mark.parametrize("at", [0, 1], ids=["threads", "asyncio"])
@@ -121,7 +120,6 @@ def test_a_quiet_tenant_overtakes_what_a_noisy_one_has_beyond_its_share(page):
     assert order == [b"noisy"] * 20 + [b"quiet"] + [b"noisy"] * 3
 
 
-@pytest.mark.full
 def test_the_last_step_waits_for_every_page_although_one_is_done_twice(page, clock):
     page.start("atlas")
     page.start("atlas")
@@ -141,7 +139,6 @@ def test_the_last_step_waits_for_every_page_although_one_is_done_twice(page, clo
     assert (page.books.length(), page.client.prefix("/app/rendered/").count) == (0, 0)
 
 
-@pytest.mark.full
 @pytest.mark.posix
 def test_a_night_gives_one_job_although_its_run_is_repeated(page, monkeypatch):
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")

@@ -10,8 +10,6 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-import pytest
-
 from kvstore import errors, protocol
 from kvstore.gateway.refusals import CAUSES
 from kvstore.testing.ports import free_ports
@@ -23,7 +21,6 @@ GUIDE = ROOT / "docs" / "library.md"
 REFERENCE = ROOT / "docs" / "reference" / "raft.md"
 
 
-@pytest.mark.full
 def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     ports = iter(free_ports(3))
     first, *others = blocks_below(GUIDE, "A class in three", "Rules for", "Test it")
@@ -33,12 +30,10 @@ def test_every_snippet_runs_after_those_before_it(tmp_path: Path) -> None:
     assert run_blocks(others, tmp_path) == ""
 
 
-@pytest.mark.full
 def test_the_snippets_of_the_reference_run(tmp_path: Path) -> None:
     assert run_blocks(blocks_below(REFERENCE, "A state machine", "A storage or transport"), tmp_path) == ""
 
 
-@pytest.mark.full
 def test_the_snippets_on_deploying_run(tmp_path: Path) -> None:
     ports = iter(free_ports(2))
     [stock] = blocks_below(GUIDE, "A class in three")
@@ -60,7 +55,6 @@ def run_blocks(snippets, folder: Path) -> str:
     return run(script)
 
 
-@pytest.mark.full
 def test_the_section_on_releases_is_a_file_whose_tests_pass(tmp_path: Path) -> None:
     code = "\n\n".join(block.text for block in blocks_below(GUIDE, "Change the class"))
     (tmp_path / "seats.py").write_text(code, encoding="utf-8")

@@ -35,12 +35,10 @@ def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
         yield running
 
 
-@pytest.mark.smoke
 def test_the_tour_shows_what_the_readme_says(cluster: ProcessCluster) -> None:
     check_tour(cluster.client_endpoints, environment(cluster), ROOT)
 
 
-@pytest.mark.full
 def test_the_page_on_history_shows_what_happens(cluster: ProcessCluster) -> None:
     check_tour(cluster.client_endpoints, environment(cluster), ROOT, [ROOT / "docs" / "history.md"])
 
@@ -49,7 +47,6 @@ def python_blocks() -> list[str]:
     return [block.text for block in blocks(README) + blocks(TOUR) if block.info == "python"]
 
 
-@pytest.mark.smoke
 def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "client.put" in text]
     done = subprocess.run(
@@ -62,7 +59,6 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
     assert (done.stdout, done.stderr) == ("b'60'\n", "")
 
 
-@pytest.mark.full
 def test_the_first_steps_also_work_a_second_time(cluster: ProcessCluster) -> None:
     script = "\n".join([step.command for step in steps([README])] * 2 + ["assent get /app/timeout"])
     done = subprocess.run(
@@ -79,7 +75,6 @@ def test_the_readme_is_short() -> None:
     assert len(README.read_text(encoding="utf-8").split()) <= 1000
 
 
-@pytest.mark.full
 def test_the_counter_outlives_its_process(tmp_path: Path) -> None:
     [example] = [text for text in python_blocks() if "replicate(" in text]
     command = [sys.executable, "-c", example.replace(":7501", f":{free_ports(1)[0]}")]
@@ -94,7 +89,6 @@ def library_guide_example() -> str:
     return next(block.text for block in blocks(ROOT / "docs" / "library.md") if block.info == "python")
 
 
-@pytest.mark.smoke
 def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) -> None:
     example = library_guide_example()
     ports = iter(free_ports(3))
@@ -118,7 +112,6 @@ def test_three_processes_of_the_library_example_share_a_counter(tmp_path: Path) 
             assert replica.stdout.readline() == b"%d\n" % count
 
 
-@pytest.mark.full
 def test_the_library_example_says_in_one_line_that_it_cannot_count_alone(tmp_path: Path) -> None:
     example = library_guide_example()
     ports = iter(free_ports(3))
@@ -135,7 +128,6 @@ def test_the_library_example_says_in_one_line_that_it_cannot_count_alone(tmp_pat
     assert b"majority" in done.stderr and b"Traceback" not in done.stderr
 
 
-@pytest.mark.smoke
 def test_a_bare_subscriber_of_ten_lines_sees_a_put(cluster: ProcessCluster) -> None:
     [example] = [text for text in python_blocks() if "zmq.SUB" in text]
     assert len([line for line in example.splitlines() if line]) <= 10

@@ -6,13 +6,10 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from tests.docs.markdown import ROOT, blocks
 from tests.kvstore.recipes.timed_cluster import TimedCluster
 
 
-@pytest.mark.full
 def test_its_code_runs():
     code = "\n".join(block.text for block in blocks(ROOT / "docs" / "recipes.md") if block.info == "python")
     assert "assert " in code

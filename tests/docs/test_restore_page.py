@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 import shutil
 
-import pytest
-
 from tests.docs.hosts import DEADLINE_SECONDS, NAMES, Operator, commands_of
 from tests.docs.markdown import ROOT
 from tests.docs.tour import shape, steps
@@ -25,7 +23,6 @@ def without_chance(text):
     return re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d|for \d+ s", "THEN", text).rstrip("\n")
 
 
-@pytest.mark.full
 def test_all_is_lost_and_comes_back(tmp_path):
     with Lab(tmp_path / "lab", NAMES) as lab:
         operator = Operator(lab, tmp_path)

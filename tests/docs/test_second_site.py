@@ -13,8 +13,6 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
 from kvstore.client import Client
 from kvstore.loadgen.status import node_status
 from kvstore.system.key_files import write_client_keys
@@ -99,7 +97,6 @@ class Reader:
         return Client(endpoints, keys=self.root_key, timeout_seconds=WAIT_SECONDS)
 
 
-@pytest.mark.full
 def test_the_first_site_is_gone_and_returns(tmp_path, monkeypatch):
     monkeypatch.delenv("ASSENT_ENDPOINTS", raising=False)
     with FirstSite(tmp_path) as site, ExitStack() as at_end:

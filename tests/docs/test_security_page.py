@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.docs.hosts import NAMES, Operator, commands_of
 from tests.lab.hosts import Lab
 
 MAX_COMMANDS = 7
 
 
-@pytest.mark.full
 def test_three_machines_take_seven_commands(tmp_path):
     assert len(commands_of("security.md")) - 1 + len(NAMES) <= MAX_COMMANDS  # each host starts a node
     with Lab(tmp_path / "lab", NAMES) as lab:

@@ -7,8 +7,6 @@ import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
 
-import pytest
-
 from kvstore.client import Client
 from kvstore.gateway.json.operations import OPERATIONS
 from tests.docs.markdown import ROOT, blocks, section
@@ -52,7 +50,6 @@ def test_the_table_has_every_field():
     assert documented == [[[op], required, optional] for op, (_, required, optional) in OPERATIONS.items()]
 
 
-@pytest.mark.smoke
 def test_the_first_examples_of_three_pages(tmp_path):
     [readme] = [text for text in programs(ROOT / "README.md") if "send_json" in text]
     [binary] = programs(ROOT / "docs" / "protocol.md")
@@ -65,7 +62,6 @@ def test_the_first_examples_of_three_pages(tmp_path):
     assert lines == ["{'ok': True, 'revision': 2}", "30", "{'ok': True, 'revision': 3}", "b'hello'"]
 
 
-@pytest.mark.full
 def test_the_subscriber_tells_puts_from_deletes(tmp_path):
     with (
         ProcessCluster(tmp_path, 1) as cluster,
@@ -78,7 +74,6 @@ def test_the_subscriber_tells_puts_from_deletes(tmp_path):
         assert printed("delete")[-2:] == ["put /app/timeout 30", "delete /app/timeout "]
 
 
-@pytest.mark.full
 def test_the_programs_lose_and_repeat_nothing_when_the_leader_is_killed(tmp_path):
     _, _, ask, write, rename, follow, register, work, _, lock = programs()
     with (
@@ -108,7 +103,6 @@ def test_the_programs_lose_and_repeat_nothing_when_the_leader_is_killed(tmp_path
             cluster.wait_for("the report", lambda: client.get("/report"))
 
 
-@pytest.mark.full
 def test_the_lock_waits_for_its_turn_and_leaves_no_key(tmp_path):
     _, _, ask, *_, lock, _ = programs()
     with (

@@ -318,7 +318,6 @@ def run(code, nodes=()):
     return subprocess.run(command, cwd=EXAMPLE.parent, capture_output=True, text=True, timeout=WAIT_SECONDS)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("before", ["os.close(2)", "os.dup2(os.pipe()[1], 2)"])
 def test_a_closed_or_blocked_log_prevents_no_exit(before):
     done = run(f"{before}; print('lost', flush=True); exit_at_once('x' * 2**21)")
@@ -336,14 +335,12 @@ with lock("/l", 600) as (key, _):
 """
 
 
-@pytest.mark.full
 def test_a_forked_child_leaves_its_parents_session_and_lock_alone(tmp_path):
     with ProcessCluster(tmp_path, 1) as cluster:
         done = run(FORK, cluster.endpoints)
     assert done.stdout == "0 2 1 False\n", done.stderr
 
 
-@pytest.mark.full
 def test_threads_write_once_and_a_follower_sees_it_through_a_freeze_and_a_kill(tmp_path, plain):
     revisions, stop = [], threading.Event()
 
@@ -368,7 +365,6 @@ def test_threads_write_once_and_a_follower_sees_it_through_a_freeze_and_a_kill(t
         assert [next(changes)["mod_revision"] for _ in revisions] == sorted(revisions)
 
 
-@pytest.mark.full
 def test_the_lock_waits_for_the_python_clients_and_ignores_a_final_slash_and_data(tmp_path, plain):
     def hold():
         with plain.lock("/job/", 600, plain.now() + WAIT_SECONDS):
@@ -392,7 +388,6 @@ def test_the_lock_waits_for_the_python_clients_and_ignores_a_final_slash_and_dat
         assert len(client.prefix("/job/").items) == 2
 
 
-@pytest.mark.full
 def test_after_a_wipe_a_writer_goes_on_a_follower_lists_anew_and_a_lease_is_lost(tmp_path, plain):
     with ProcessCluster(tmp_path, 1) as cluster:
         plain.NODES[:] = cluster.endpoints
@@ -410,7 +405,6 @@ def test_after_a_wipe_a_writer_goes_on_a_follower_lists_anew_and_a_lease_is_lost
             lease.renew_if_due()
 
 
-@pytest.mark.full
 def test_a_key_file_that_is_one_step_of_a_rotation_behind_still_connects(tmp_path, plain, monkeypatch):
     monkeypatch.setenv("ASSENT_KEYS", str(path := tmp_path / "user.key"))
     with KeyedCluster(tmp_path, 1) as cluster:

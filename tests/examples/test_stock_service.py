@@ -11,8 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 
-import pytest
-
 from kvstore.testing.ports import free_ports
 from tests.project.tree import ROOT
 
@@ -84,7 +82,6 @@ def until(is_reached):
         time.sleep(0.05)
 
 
-@pytest.mark.full
 def test_each_request_is_counted_once(tmp_path):
     site, pool = Site(tmp_path), ThreadPoolExecutor()
     try:

@@ -34,18 +34,19 @@ from tests.faults.script import small_chunks
 BOUNDED = Effort(picks=1)
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("point", POINTS)
 def test_every_fault_at_every_point_ends_as_promised(point: str) -> None:
     check(run_row(point, BOUNDED))
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("point", POINTS)
 def test_a_node_that_serves_clients_meets_faults_at_every_point(point: str) -> None:
     check(run_node_row(point, BOUNDED, NODE_FAULTS))
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     ("point", "fault"),
     [
@@ -110,7 +111,6 @@ def test_the_script_passes_every_point() -> None:
     assert len(passed) > 30 and "compaction: unlink snapshot" in passed
 
 
-@pytest.mark.full
 def test_the_file_has_every_promise_and_no_other() -> None:
     """`python -m tests.faults --write` puts them there."""
     assert set(page.cells()) == {(point, column) for point in POINTS for column in COLUMNS + NODE_COLUMNS}

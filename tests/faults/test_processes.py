@@ -24,8 +24,6 @@ from tests.faults.points import ENTRIES, SEGMENT_HEAD_BYTES, records_in
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.harness.waiting import wait_for
 
-pytestmark = pytest.mark.full
-
 SMALL = ("--snapshot-interval-entries", "60", "--trailing-entries", "5")
 PUTS = 100
 VALUE_BYTES = 25_000  # so that the first two segments are released once a snapshot is there

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import shutil
 
-import pytest
-
 from kvstore.version import VERSION
 from tests.docs.hosts import DEADLINE_SECONDS, NAMES, Operator
 from tests.harness.waiting import wait_for
@@ -15,7 +13,6 @@ LIST = ",".join(f"n{number}=tcp://10.0.0.{number}:7101" for number in "123")
 ASSENT = "assent --endpoints " + ",".join(f"tcp://10.0.0.{number}:7001" for number in "123")
 
 
-@pytest.mark.full
 def test_two_wiped_nodes_of_three_wait_and_are_refused_a_cluster(tmp_path):
     with Lab(tmp_path / "lab", NAMES) as lab:
         warn_if_missing(lab.reason)

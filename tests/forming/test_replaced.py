@@ -17,7 +17,7 @@ def world() -> SimulatedWorld:
     return SimulatedWorld(1, is_calm=True)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
@@ -38,7 +38,7 @@ def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
     world.settle(THREE, ["n4"])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_retired", [False, True])
 def test_a_node_on_a_replaced_volume_asks_after_the_log_was_compacted(world, is_retired):
     world.start_in_any_order(NAMES[:4])
@@ -61,6 +61,7 @@ def test_a_node_on_a_replaced_volume_asks_after_the_log_was_compacted(world, is_
     world.settle(THREE, ["n4"])
 
 
+@pytest.mark.nightly
 def test_the_setting_of_a_new_node_takes_no_votes(world):
     stories.begin(world)
     world.start("n4", voters=1)
@@ -68,7 +69,7 @@ def test_the_setting_of_a_new_node_takes_no_votes(world):
     world.settle(THREE, ["n4"])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_setting_of_a_node_that_an_operator_has_added_takes_no_votes(world):
     stories.begin(world)
     assert world.ask(AddMember("n4", "tcp://10.9.9.9:7101", True))[0] == protocol.OK
@@ -80,7 +81,7 @@ def test_the_setting_of_a_node_that_an_operator_has_added_takes_no_votes(world):
     world.settle(["n1", "n2"], ["n3", "n4"])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", ["n1", "n2"])
 def test_a_namesake_takes_a_stopped_members_place_only_when_asked(world, name):
     stories.begin(world)

@@ -50,7 +50,7 @@ def aside(world: SimulatedWorld, name: str, copy: str) -> dict:
     }
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.parametrize("story", stories.STORIES)
 def test_a_story(story, seed):
@@ -73,6 +73,7 @@ def test_founding_by_a_majority_is_seen(monkeypatch):
         world.wait(30)
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     "story",
     [stories.all_volumes_are_missing_and_return, stories.the_founders_are_wiped_while_the_other_voters_serve],
@@ -93,6 +94,7 @@ def test_a_wiped_node_votes_again_within_ten_seconds_of_the_simulator(world):
     )
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("tenths", range(38, 52, 2))
 @pytest.mark.parametrize("name", ["n1", "n3"])
 def test_a_founding_is_finished_whenever_a_founder_loses_its_disk(world, name, tenths):
@@ -119,7 +121,7 @@ def test_a_restore_begins_again_if_its_only_copy_is_lost(world):
     world.settle(THREE)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_member_that_calls_during_a_restore_stops_it(world):
     world.restores = True
     world.start_in_any_order(NAMES[:4], allow_empty_source=True)
@@ -157,7 +159,7 @@ def test_two_inits_at_once_found_one_cluster_and_a_later_one_is_refused(world):
     assert world.ask(Initialise(bytes(16)), "n1")[0] == protocol.CHANGE_REFUSED
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_operator(world, caplog):
     stories.begin(world)
     name = next(each for each in THREE if not world.look()[each].leads)
@@ -187,7 +189,7 @@ def test_the_first_copy_aside_stays_and_a_second_rebuild_waits_for_a_day_or_an_o
     assert [caplog.text.count(f"event=rebuild_{step} member={name}") for step in ("begun", "done")] == [1, 1]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_nodes_are_rebuilt_one_at_a_time_and_only_beside_a_healthy_majority(world):
     five = NAMES[:5]
     world.is_one_name, world.founders = True, five
@@ -212,7 +214,7 @@ def test_nodes_are_rebuilt_one_at_a_time_and_only_beside_a_healthy_majority(worl
     assert not world.look()[victim].aside
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_two_nodes_with_one_name_do_not_take_turns(world):
     stories.begin(world)
     world.start("twin", name="n2")
@@ -230,6 +232,7 @@ def test_two_nodes_with_one_name_do_not_take_turns(world):
     world.check_writes()
 
 
+@pytest.mark.nightly
 def test_a_copy_of_a_running_members_disk_gets_nothing_and_raises_an_alarm(world):
     stories.begin(world)
     name = next(each for each in THREE if not world.look()[each].leads)
@@ -250,6 +253,7 @@ def test_a_copy_of_a_running_members_disk_gets_nothing_and_raises_an_alarm(world
     world.check_writes()
 
 
+@pytest.mark.nightly
 def test_a_copy_that_has_met_the_member_takes_its_place_only_by_a_rebuild(world):
     stories.begin(world)
     world.start("copy", name="n2")
@@ -262,7 +266,7 @@ def test_a_copy_that_has_met_the_member_takes_its_place_only_by_a_rebuild(world)
     world.check_writes()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_holds_up(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
@@ -280,7 +284,7 @@ def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_ho
     world.settle(THREE)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
@@ -291,7 +295,7 @@ def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
     world.settle(["n1", "n3", "n4"])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_data_of_another_cluster_is_never_moved(world):
     other = SimulatedWorld(2, is_calm=True)
     stories.begin(other)
@@ -305,7 +309,7 @@ def test_data_of_another_cluster_is_never_moved(world):
     assert not world.look()["n3"].aside
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("choice", ["add", "demote"])
 def test_a_learner_that_an_operator_has_chosen_is_neither_promoted_nor_retired(world, choice):
     world.start_in_any_order(NAMES[:4])
@@ -333,7 +337,7 @@ def test_an_operators_promotion_is_not_undone(world):
     world.settle(NAMES[:4])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_promotion_that_is_called_off_leaves_the_wanted_number(world):
     world.start_in_any_order(NAMES[:5])
     world.settle(THREE, NAMES[3:5])
@@ -346,7 +350,7 @@ def test_a_promotion_that_is_called_off_leaves_the_wanted_number(world):
     world.settle(THREE, ["n5"])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_setting_counts_when_it_changes_and_a_restart_undoes_no_command(world):
     def restart(name: str, voters: int) -> None:
         world.kill(name)
@@ -364,7 +368,7 @@ def test_the_setting_counts_when_it_changes_and_a_restart_undoes_no_command(worl
     world.settle(NAMES[:4], NAMES[4:])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_retired_learner_wakes_nobody_and_gets_no_frames(world):
     world.start_in_any_order(NAMES[:4])
     world.settle(THREE, ["n4"])
@@ -377,7 +381,7 @@ def test_a_retired_learner_wakes_nobody_and_gets_no_frames(world):
     assert not any(node.alarms for node in world.look().values())
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_without_repair_an_operator_decides(world):
     world.start_in_any_order(NAMES[:4], no_repair=True)
     world.settle(THREE)

@@ -13,7 +13,7 @@ needs_etcd = pytest.mark.skipif(
 CASES = [pytest.param(each, marks=[needs_etcd] if "$ETCD" in each.read_text() else []) for each in SCRIPTS]
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("script", CASES, ids=lambda path: path.name)
 def test_a_script_passes_twice(script, tmp_path):
     with Machine(tmp_path, is_patient=True) as machine:
@@ -21,7 +21,6 @@ def test_a_script_passes_twice(script, tmp_path):
     assert not failure, failure
 
 
-@pytest.mark.full
 def test_a_script_that_fails_only_the_second_time_is_noticed(tmp_path):
     (script := tmp_path / "once.sh").write_text("mkdir once\ntrue\n")
     with Machine(tmp_path, is_patient=True) as machine:

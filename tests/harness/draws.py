@@ -11,5 +11,4 @@ import pytest
 def draws(seeds: Sequence[object]) -> list[object]:
     """Parameters of which `.ci/run` has the first quarter, and only `make full` the rest."""
     quick = ceil(len(seeds) / 4)
-    later = pytest.mark.full, pytest.mark.nightly
-    return [*seeds[:quick], *(pytest.param(seed, marks=later) for seed in seeds[quick:])]
+    return [*seeds[:quick], *(pytest.param(seed, marks=pytest.mark.nightly) for seed in seeds[quick:])]

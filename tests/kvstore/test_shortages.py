@@ -87,7 +87,6 @@ def run(program, *arguments):
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=WAIT_SECONDS, check=True)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("keys", ["keys", "none"])
 def test_a_peer_is_unusable_wherever_the_descriptors_end_and_its_node_can_stop(keys):
     *refused, last = dict.fromkeys(run(CONNECTS_WITH_FEW_DESCRIPTORS, keys).stdout.splitlines())
@@ -174,7 +173,6 @@ def test_so_is_a_new_certificate(tmp_path, caplog):
     assert caplog.text.count(NO_DESCRIPTOR) == 1
 
 
-@pytest.mark.full
 def test_a_process_of_the_proxy_is_replaced_when_a_fork_works_again():
     ended = run(REPLACES_A_PROCESS)
     assert ended.stdout == "replaced 1\n"

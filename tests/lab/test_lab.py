@@ -21,6 +21,7 @@ SECONDS = 30.0
 MAX_LOOKS = 600  # at the histories, two a second. It only ends a test that hangs
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_clients_see_no_wrong_answer_while_everything_breaks(tmp_path: Path, seed: int) -> None:
     heard: list[Report] = []
@@ -42,6 +43,7 @@ class Complained(Exception):
     """Ends a run that has shown what it was to show."""
 
 
+@pytest.mark.nightly
 def test_clients_with_a_bug_are_seen(tmp_path: Path) -> None:
     """From the call of a client to the verdict, nothing hides a stale read."""
 
@@ -56,6 +58,7 @@ def test_clients_with_a_bug_are_seen(tmp_path: Path) -> None:
     assert list(tmp_path.glob("*.changes")) and list(tmp_path.glob("*.history")), "nobody could find out why"
 
 
+@pytest.mark.nightly
 def test_a_proxy_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: Path) -> None:
     """Two hosts are cut from the nodes, one after the other. Each cut lasts until it has had its effect."""
 

@@ -28,12 +28,12 @@ def bug_of(line: str, check: str = "test_code.py::test_double") -> Bug:
     return Bug("example", "a bug", "It harms.", [check], [edit])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_tree_as_it_is_passes(tree: Path) -> None:
     assert run_checks(tree, ["test_code.py"], 30.0, first_only=True)[0] == PASSED
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_bug_is_caught_by_name_and_the_tree_stays_as_it_was(tree: Path) -> None:
     verdict = try_bug(bug_of("return number"), tree, Plan(wide=False))
     assert verdict.caught_by == "test_code.py::test_double" and verdict.is_narrow
@@ -41,13 +41,13 @@ def test_a_bug_is_caught_by_name_and_the_tree_stays_as_it_was(tree: Path) -> Non
     assert (tree / "code_under_test.py").read_text() == CODE
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_change_that_nobody_notices_survives(tree: Path) -> None:
     verdict = try_bug(bug_of("return number + number"), tree, Plan(wide=False))
     assert (verdict.caught_by, verdict.error) == ("", "every check passed")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_what_its_own_checks_miss_others_may_catch(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tree / "test_other.py").write_text("def test_nothing():\n    pass\n")
     monkeypatch.setattr(run, "WIDE", ("test_code.py",))
@@ -55,7 +55,7 @@ def test_what_its_own_checks_miss_others_may_catch(tree: Path, monkeypatch: pyte
     assert verdict.caught_by == "test_code.py::test_double" and not verdict.is_narrow
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_no_process_outlives_its_checks(tree: Path) -> None:
     """Also one in a group of its own, such as a node starts beside itself."""
     (tree / "test_code.py").write_text(
@@ -69,7 +69,7 @@ def test_no_process_outlives_its_checks(tree: Path) -> None:
     assert not psutil.pid_exists(left) or psutil.Process(left).status() == psutil.STATUS_ZOMBIE
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_check_that_hangs_is_killed_and_has_caught_nothing(
     tree: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -78,7 +78,7 @@ def test_a_check_that_hangs_is_killed_and_has_caught_nothing(
     assert verdict.caught_by == "" and verdict.error.startswith("no answer in time")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_bug_that_breaks_the_import_is_not_called_caught(tree: Path) -> None:
     code, output = run_checks(tree, ["no_such_test.py"], 30.0, first_only=True)
     assert code not in (PASSED, FAILED)

@@ -23,9 +23,14 @@ def built(tmp_path_factory):
     shutil.rmtree(folder)
 
 
-@pytest.mark.full
+def case(name):
+    return pytest.param(name, marks=[pytest.mark.nightly] * (name in ("cache.test.mjs", "calls.test.mjs")))
+
+
 @needs_npm
-@pytest.mark.parametrize("name", sorted(path.name for path in (ROOT / NODE / "test").glob("*.test.mjs")))
+@pytest.mark.parametrize(
+    "name", [case(path.name) for path in sorted((ROOT / NODE / "test").glob("*.test.mjs"))]
+)
 def test_its_own_tests_pass_and_their_process_exits(built, name):
     variables = plain_variables() | {"TEST_PYTHON": sys.executable, "TEST_ROOT": str(ROOT)}
     subprocess.run(
@@ -33,7 +38,6 @@ def test_its_own_tests_pass_and_their_process_exits(built, name):
     )
 
 
-@pytest.mark.full
 @needs_npm
 def test_the_packed_file_runs_the_guide_with_and_without_keys(built):
     guide.install(package.pack(built, built.parent / "packed"), folder := built.parent / "app")

@@ -19,7 +19,6 @@ from tests.harness.process_cluster import ProcessCluster
 from tests.node import package
 
 pytestmark = [
-    pytest.mark.full,
     pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed"),
 ]
 

@@ -13,8 +13,6 @@ from assentd.collisions import PACKAGES
 from tests.kvstore.cli.up_ports import free_port_for
 from tests.project.tree import ROOT
 
-pytestmark = pytest.mark.full
-
 
 @pytest.fixture
 def site(tmp_path: Path) -> Path:

@@ -12,9 +12,7 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.project.suite import is_known_test
-from tests.project.tree import ROOT, source, text_files
-from tests.selection import NIGHTLY, read_nightly
+from tests.project.tree import ROOT, python_files, source, text_files
 
 MAKEFILE = source(Path("Makefile")) + source(Path("tests/campaigns/rules.mk"))
 TARGETS = set(re.findall(r"^([a-z][\w-]*):", MAKEFILE, re.MULTILINE))
@@ -90,10 +88,8 @@ def test_the_workflows_and_the_image_have_the_python_that_the_package_names() ->
     assert set(used) == {named}
 
 
-def test_the_nightly_list_names_tests_that_exist_and_no_example_of_the_manual() -> None:
-    listed = read_nightly(ROOT)
-    assert [name for name in listed if not is_known_test(name.partition("[")[0])] == [], f"correct {NIGHTLY}"
-    assert [name for name in listed if listed[name] and name.startswith("tests/docs/")] == []
+def test_every_example_of_the_manual_runs_for_each_change() -> None:
+    assert [path for path in python_files("tests/docs") if "mark.nightly" in source(path)] == []
 
 
 def test_the_tests_that_changes_leave_out_run_each_night_and_before_a_release() -> None:

@@ -28,7 +28,7 @@ def use_keys(site):
     make_key_file(site.path / "key")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_new_and_wiped_replicas_need_not_know_the_leader(site, has_keys, caplog):
     if has_keys:
@@ -48,7 +48,7 @@ def test_new_and_wiped_replicas_need_not_know_the_leader(site, has_keys, caplog)
     assert "n4" in change(new, Verb.REMOVE, "n4").removed
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_wiped_leader_is_renewed_with_its_first_settings(site):
     use_keys(site)
     other, _, leader = sorted(site.found("n1", "n2", "n3"), key=lambda each: each.is_leader)
@@ -76,7 +76,7 @@ def test_a_long_absent_voter_elects_a_member_that_it_has_never_heard_of():
     assert world.finish(world.leader().propose(b"1")) == b"6"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_key", [False, True])
 def test_a_replica_without_the_right_key_gets_nothing(site, has_key, caplog):
     use_keys(site)
@@ -113,7 +113,7 @@ def test_keys_that_would_not_encrypt_are_refused(site):
     assert not (site.path / "n1").exists()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_replica_listens_at_one_address_and_logs_another(site):
     replica = site.start("n1", listen=site.at["n2"])
     assert (add(replica, 1), replica.members.addresses) == (1, site.members("n1"))
@@ -184,7 +184,7 @@ assert os.waitpid(pid, 0)[1] == 0
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("kind", ["tcp", "keys", "wildcard", "ipc"])
 def test_a_forked_child_holds_no_lock_port_or_connection(site, kind):
     at = site.at["n1"]
@@ -195,7 +195,7 @@ def test_a_forked_child_holds_no_lock_port_or_connection(site, kind):
     subprocess.run(command, cwd=ROOT, check=True, timeout=60)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_an_outdated_replica_tells_its_callers_and_its_hook_why(site):
     class Old(Adder):
         def _add(self, body):

@@ -127,7 +127,6 @@ def test_what_is_open_at_the_end_is_ended() -> None:
         waiting.outcome()
 
 
-@pytest.mark.full
 def test_a_leader_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
     members = {name: f"ipc://{tmp_path}/{name}" for name in ("n1", "n2", "n3")}
     roles: list[Role] = []
@@ -165,7 +164,6 @@ def leader_of(replicas: dict[str, Replica], term: int) -> Replica:
     )
 
 
-@pytest.mark.full
 def test_a_replica_that_lost_its_directory_is_not_listened_to_under_its_old_name(tmp_path: Path) -> None:
     """It has forgotten what it voted for and acknowledged (a member with a new disk is a new member)."""
     members = {name: f"ipc://{tmp_path}/{name}.peer" for name in ("n1", "n2", "n3")}

@@ -48,7 +48,6 @@ def test_who_was_away_for_long_gets_the_state_and_then_the_log() -> None:
     assert first_index(cluster, leader.node_id) > 100
 
 
-@pytest.mark.full
 def test_a_storage_of_ones_own_keeps_snapshots_too(tmp_path: Path) -> None:
     members = {"n1": f"ipc://{tmp_path}/n1"}
     for round_number in range(1, 4):

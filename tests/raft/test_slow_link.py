@@ -30,7 +30,7 @@ class Counter(Adder):
         return super()._add(b"1")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_leader_whose_majority_hangs_on_a_slow_link_leads_on_and_serves_reads(tmp_path: Path) -> None:
     """Heartbeats waited behind the log that the other one had missed: the leader took it for dead."""
     homes = {name: f"ipc://{tmp_path}/{name}" for name in ("n1", "n2", "n3")}

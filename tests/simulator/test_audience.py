@@ -14,8 +14,6 @@ from kvstore.watch.hub import WatchHub
 from raft.applier.applier_actor import ApplierActor
 from tests.simulator.run import first_failure, passed
 
-pytestmark = pytest.mark.full
-
 SECONDS = 3.0
 MAX_SEEDS = 90
 
@@ -93,6 +91,7 @@ PLANTS = [
 ]
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(("plant", "shape", "words"), PLANTS)
 def test_a_planted_bug_is_noticed_by_a_spectator(
     plant: Plant, shape: str, words: str, monkeypatch: pytest.MonkeyPatch
@@ -102,12 +101,14 @@ def test_a_planted_bug_is_noticed_by_a_spectator(
     assert re.search(words, found), found or "no seed failed"
 
 
+@pytest.mark.nightly
 def test_a_watch_meets_everything_that_can_befall_it() -> None:
     outcomes = passed(range(44, 48), SECONDS, "attentive")
     for name in ("watch gaps", "watch moves", "watch resumed", "watch overflows", "watch compacted"):
         assert any(outcome.counts[name] for outcome in outcomes), name
 
 
+@pytest.mark.nightly
 def test_nobody_is_blamed_where_members_come_and_go() -> None:
     """In the very runs in which a node that keeps its watchers is noticed."""
     outcomes = passed(range(1, 5), SECONDS, "coming-and-going")

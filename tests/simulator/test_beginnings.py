@@ -18,19 +18,20 @@ from tests.simulator.shapes import BEGINNINGS, LIBRARY
 ONE_LIFE_SECONDS = 4.0
 
 
-@pytest.mark.parametrize("seeds", [range(1, 3), pytest.param(range(3, 25), marks=pytest.mark.full)])
+@pytest.mark.nightly(but_first=True)
+@pytest.mark.parametrize("seeds", [range(1, 3), pytest.param(range(3, 25), marks=pytest.mark.nightly)])
 def test_lives_pass(seeds):
     assert merged(passed(seeds, ONE_LIFE_SECONDS, BEGINNINGS))["disk lost"]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_seed_has_one_trace():
     first, second = (run_seed(1, 3 * ONE_LIFE_SECONDS, keep_trace=True, shape=BEGINNINGS) for _ in range(2))
     assert len(first.lines) > 500
     assert first.lines == second.lines
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     "plant",
     [
@@ -46,7 +47,7 @@ def test_a_broken_rule_is_seen_at_its_step(plant, monkeypatch):
     assert re.search(planted.PLANTS[plant], found), found or "no seed failed"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("plant", planted.PLANTS)
 def test_a_planted_fault_still_fits_the_code(plant, monkeypatch):
     plant(monkeypatch)
@@ -79,7 +80,6 @@ def a_founder_goes_by_whom_it_reaches_now(monkeypatch):
     monkeypatch.setattr(Meetings, "release", forgetful)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "complaint"),
     [
@@ -93,13 +93,13 @@ def test_a_wrong_state_is_seen_before_it_does_harm(plant, complaint, monkeypatch
     assert complaint in first_failure(range(1, 200), ONE_LIFE_SECONDS, LIBRARY)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_result_that_a_restart_has_lost_is_excused():
     """A replica skips what its machine has kept on disk, and another installs its snapshot."""
     passed([592711], 24.0, LIBRARY)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_result_that_a_snapshot_drops_is_not_excused_by_some_restart(monkeypatch):
     decode = Sessions.decode
 

@@ -15,7 +15,6 @@ SEEDS_PER_GROUP = 4
 SECONDS = 4.0
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("group", range(GROUPS))
 def test_a_node_whose_memory_goes_bad_is_fenced_and_no_other(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP

@@ -11,7 +11,7 @@ SEEDS = range(1, 7)
 SECONDS = 4.0
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_no_turn_is_longer_than_it_may_be_where_commands_take_time() -> None:
     assert merged(passed(SEEDS, SECONDS, "busy"))["applier behind"] > 0
 

@@ -27,13 +27,11 @@ def held(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return found
 
 
-@pytest.mark.full
 def test_watchers_in_a_crowd_are_told_the_truth(held: list[int]) -> None:
     passed(range(1, SEEDS + 1), SECONDS, "crowded")
     assert sum(size > 1 for size in held) > SEEDS, "nothing was held"
 
 
-@pytest.mark.full
 def test_what_is_held_and_forgotten_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A planted bug: the sequence goes on without it, and the heartbeats promise that it was sent."""
     release = WatchHub._release

@@ -14,8 +14,6 @@ from tests.project.tree import ROOT
 from tests.simulator.digests import digest_of
 from tests.simulator.run import run_seed
 
-pytestmark = pytest.mark.full
-
 SEED, SECONDS = 11, 3.0
 
 
@@ -27,6 +25,7 @@ def test_a_seed_has_one_trace() -> None:
     assert first.counts == second.counts
 
 
+@pytest.mark.nightly
 def test_the_trace_changes_nothing_about_the_run() -> None:
     with_trace = run_seed(SEED, SECONDS, keep_trace=True)
     without = run_seed(SEED, SECONDS)
@@ -34,10 +33,12 @@ def test_the_trace_changes_nothing_about_the_run() -> None:
     assert not without.lines
 
 
+@pytest.mark.nightly
 def test_another_seed_is_another_run() -> None:
     assert run_seed(1, SECONDS).swarm != run_seed(2, SECONDS).swarm
 
 
+@pytest.mark.nightly
 def test_the_order_of_sets_and_hashes_does_not_matter() -> None:
     """Each process of Python orders its sets of strings differently, unless it is told how."""
     digests = set()
@@ -55,6 +56,7 @@ def test_the_order_of_sets_and_hashes_does_not_matter() -> None:
     assert len(digests) == 1
 
 
+@pytest.mark.nightly
 def test_a_changed_timeout_of_the_client_alters_the_digest_of_the_frames(monkeypatch) -> None:
     before = digest_of(SEED, 1.0, "calm")
     assert digest_of(SEED, 1.0, "calm") == before

@@ -10,7 +10,6 @@ SEEDS = range(1, 9)
 SECONDS = 4.0
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("shape", ["distant", "upgrading"])
 def test_a_healed_cluster_has_a_leader_in_time(shape: str) -> None:
     counts = merged(passed(SEEDS, SECONDS, shape))

@@ -33,7 +33,6 @@ def done(history: History, kind: str) -> list[Seen]:
     return found
 
 
-@pytest.mark.full
 def test_what_a_run_showed_passes() -> None:
     history, model = fresh()
     history.check(model)
@@ -41,7 +40,6 @@ def test_what_a_run_showed_passes() -> None:
     assert not history.undecided
 
 
-@pytest.mark.full
 def test_a_read_that_shows_another_record_of_its_key_is_found() -> None:
     history, model = fresh()
     reads = [each for each in done(history, "get") if each.records]
@@ -52,7 +50,6 @@ def test_a_read_that_shows_another_record_of_its_key_is_found() -> None:
         history.check_revisions(model)
 
 
-@pytest.mark.full
 def test_a_write_that_is_not_in_the_log_is_found() -> None:
     history, model = fresh()
     done(history, "put")[-1].value = b"never written"

@@ -23,17 +23,17 @@ def test_a_short_run_passes():
     assert outcome.counts["json put"] and outcome.counts["json events"]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_json_clients_are_served_beside_a_node_that_ails():
     assert not missing(passed([WITH_JSON], 0.0, SERVICE))
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_json_clients_lose_and_repeat_nothing_under_drawn_faults():
     assert not missing(passed(range(2, 8), 4.0, JSON), "outcome_unknown", "session_expired", "compacted")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_seed_has_one_trace():
     first, second = (run_seed(3, 2.0, keep_trace=True, shape=JSON) for _ in range(2))
     assert first.counts["json open_session"] and first.lines == second.lines

@@ -63,7 +63,7 @@ def leaders_that_look_now_and_then(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LeaseExpiry, "due_at", lambda keeper: None)
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     ("plant", "words"),
     [
@@ -92,7 +92,7 @@ def test_a_planted_bug_is_noticed(plant: Plant, words: str, monkeypatch: pytest.
     assert re.search(words, found), found or "no seed failed"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_leases_live_as_long_as_was_promised_and_end_afterwards() -> None:
     counts = merged(passed(range(30, 38), SECONDS, "leasing"))
     for name in ("lease granted", "lease renewed", "lease revoked", "lease expired", "put with a lease"):
@@ -104,19 +104,19 @@ def test_a_lease_that_ends_in_a_long_turn_ends_at_its_true_moment() -> None:
     passed([921], 10.0, "plain")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_lone_voter_that_tells_the_time_in_the_turn_that_elects_it_is_known_to_have_told_it() -> None:
     """It becomes leader, commits what was there, and appends its first tick, all in one turn."""
     passed([598], 5.0)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_tick_that_comes_back_to_the_node_that_told_it_and_was_killed_is_of_its_earlier_life() -> None:
     """It was sent to the peers, and was not in its own log yet; the next leader sends it on."""
     passed([2570], 24.0)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_renewal_that_came_with_a_snapshot_was_there_before_what_stands_behind_it() -> None:
     """The oracle took it to have come when the state was restored, some milliseconds later."""
     passed([2515], 6.0)

@@ -13,13 +13,13 @@ from tests.simulator.shapes import LIBRARY
 ONE_LIFE_SECONDS = 4.0
 
 
-@pytest.mark.parametrize("seeds", [range(1, 4), pytest.param(range(4, 25), marks=pytest.mark.full)])
+@pytest.mark.nightly(but_first=True)
+@pytest.mark.parametrize("seeds", [range(1, 4), pytest.param(range(4, 25), marks=pytest.mark.nightly)])
 def test_forwarded_commands_are_linearizable_and_applied_once(seeds):
     counts = merged(passed(seeds, ONE_LIFE_SECONDS, LIBRARY))
     assert counts["sent Forward"] and counts["command answered"] and counts["command applied after its error"]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("plant", planted.OF_LIBRARY)
 def test_a_broken_promise_is_seen(plant, monkeypatch):
     plant(monkeypatch)

@@ -14,7 +14,7 @@ SEEDS_PER_GROUP = 4
 SECONDS = 5.0
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("group", range(GROUPS))
 def test_a_node_on_an_old_copy_fences_itself_while_the_same_leader_leads(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP
@@ -23,7 +23,6 @@ def test_a_node_on_an_old_copy_fences_itself_while_the_same_leader_leads(group: 
     assert counts["old copy"] == counts["fenced"] >= SEEDS_PER_GROUP // 2
 
 
-@pytest.mark.full
 def test_a_node_that_goes_on_as_if_nothing_were_forgotten_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

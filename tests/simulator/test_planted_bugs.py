@@ -93,7 +93,6 @@ def sessions_that_remember_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Sessions, "admit", admit)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "words"),
     [

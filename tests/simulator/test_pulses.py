@@ -14,8 +14,6 @@ from kvstore.watch.hub import Frame, WatchHub
 from kvstore.watch.streams import Stream
 from tests.simulator.run import first_failure, passed
 
-pytestmark = pytest.mark.full
-
 SECONDS = 2.0
 MAX_SEEDS = 30
 

@@ -18,13 +18,11 @@ def missing(outcomes, *names):
     return [name for name in (*SERVED, *names) if not counts[f"recipe {name}"]]
 
 
-@pytest.mark.full
 def test_recipes_keep_their_promises_under_leaders_with_a_wrong_date():
     outcomes = passed([5], SECONDS, WRONG_DATE)
     assert not missing(outcomes, "leader with a wrong date", "job awaited", "slot awaited", "result refused")
 
 
-@pytest.mark.full
 def test_recipes_keep_their_promises_under_drawn_faults():
     outcomes = passed([1, 8], SECONDS, RECIPES)
     refused = "turn refused by a read", "JSON done permission_denied", "JSON enqueue space_exceeded"
@@ -32,18 +30,15 @@ def test_recipes_keep_their_promises_under_drawn_faults():
     assert merged(outcomes)["all dates step"]
 
 
-@pytest.mark.full
 def test_recipes_keep_their_promises_through_a_restore():
     assert not missing(passed([1], SECONDS, SEEDED_RECIPES), "restored")
 
 
-@pytest.mark.full
 def test_a_seed_has_one_trace():
     first, second = (run_seed(1, 1.0, keep_trace=True, shape=RECIPES) for _ in range(2))
     assert first.counts["recipe job done in a batch"] and first.lines == second.lines
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("plant", OF_RECIPES, ids=lambda plant: plant.__name__)
 def test_a_planted_fault_is_found(plant, monkeypatch):
     plant(monkeypatch)

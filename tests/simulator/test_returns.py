@@ -9,7 +9,6 @@ from tests.simulator.returns.planted import OF_RETURNS
 from tests.simulator.run import first_failure, merged, passed
 from tests.simulator.shapes import RETURNS
 
-pytestmark = pytest.mark.full
 SECONDS = 30.0
 
 

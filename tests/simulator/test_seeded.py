@@ -18,22 +18,23 @@ from tests.simulator.shapes import SEEDED
 from tests.simulator.tracing import Trace, Violation
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
-    "seed", [2, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(4, 14, 2))]
+    "seed", [2, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(4, 14, 2))]
 )
 def test_a_run_passes(seed):
     [outcome] = passed([seed], 15.0, SEEDED)
     assert outcome.counts["runs with writes after"]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_seed_has_one_trace():
     first, second = (run_seed(14, 8.0, keep_trace=True, shape=SEEDED) for _ in range(2))
     assert len(first.lines) > 500
     assert first.lines == second.lines
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("plant", planted.PLANTS)
 def test_a_planted_fault_still_fits_the_code(plant):
     with pytest.MonkeyPatch.context() as patch:

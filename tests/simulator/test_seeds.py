@@ -18,12 +18,13 @@ SECONDS = 3.0
 RARE = 20
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_a_seed_passes(seed: int) -> None:
     assert len(passed([seed], SECONDS)) == 1
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("group", range(GROUPS))
 def test_seeds_pass(group: int) -> None:
     first = 1 + group * SEEDS_PER_GROUP

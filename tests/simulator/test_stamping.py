@@ -15,7 +15,6 @@ MORE_SEEDS = range(4, 40)  # only until something has happened: any change of ti
 SECONDS = 4.0
 
 
-@pytest.mark.full
 def test_replicas_agree_and_a_jump_of_the_date_expires_nothing() -> None:
     wanted = ("date jump", "time of a leader is behind", "stamps with a message", "kept changes expired")
     counts = merged(passed(SEEDS, SECONDS, "keeping"))
@@ -25,7 +24,6 @@ def test_replicas_agree_and_a_jump_of_the_date_expires_nothing() -> None:
     assert [name for name in wanted if not counts[name]] == []
 
 
-@pytest.mark.full
 def test_a_time_that_runs_backwards_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         History, "tell_time", lambda self, time_ms: setattr(self.stamps, "counted_ms", time_ms)
@@ -35,7 +33,6 @@ def test_a_time_that_runs_backwards_is_caught(monkeypatch: pytest.MonkeyPatch) -
     )
 
 
-@pytest.mark.full
 def test_a_path_that_ages_with_the_date_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     ageing = Chores._ageing
     monkeypatch.setattr(

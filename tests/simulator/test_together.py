@@ -30,7 +30,7 @@ RESULT = r"answers .* at \d+, expected"
 Plant = Callable[[pytest.MonkeyPatch], None]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_all_together_goes_well() -> None:
     counts = merged(passed(range(1, SEEDS + 1), SECONDS, "together"))
     done = [name for name in EXPECTED if name.startswith("done ")]
@@ -46,7 +46,7 @@ def test_all_together_goes_well() -> None:
     assert counts["runs of all together"] == SEEDS
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_members_come_and_go_meanwhile() -> None:
     """A change through a joint configuration is done in one of the runs at least."""
     runs = (merged(passed([seed], SECONDS, "reshuffled")) for seed in range(1, MAX_SEEDS + 1))
@@ -118,7 +118,7 @@ def children_that_are_all_parents(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(children, "_is_any_below", there_is)
 
 
-@pytest.mark.full
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     ("plant", "words"),
     [

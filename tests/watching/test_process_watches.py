@@ -15,8 +15,6 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-import pytest
-
 from kvstore import protocol
 from kvstore.client import Client, KeyValue, Operation
 from kvstore.client.blocking.watch import BlockingWatch
@@ -272,7 +270,6 @@ def events_without_before(records: list[Recorded], truth: Truth) -> Counter[bool
     )
 
 
-@pytest.mark.full
 def test_watches_keep_their_promises_while_nodes_are_killed(tmp_path: Path) -> None:
     with ExitStack() as stack:
         cluster = stack.enter_context(ProcessCluster(tmp_path))

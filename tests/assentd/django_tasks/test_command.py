@@ -14,7 +14,7 @@ from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.kvstore.recipes.timed_cluster import TimedCluster
 from tests.nobody import nobody
 
-pytestmark = [pytest.mark.full, pytest.mark.posix]
+pytestmark = [pytest.mark.posix]
 
 FILES = {
     "manage.py": "from django.core.management import execute_from_command_line as run\nrun()",

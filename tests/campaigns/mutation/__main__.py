@@ -67,7 +67,7 @@ def draw(mutants: list[Mutant], draws: list[tuple[int, int]]) -> list[Mutant]:
 
 
 def run_tests(tree: Path, tests: str) -> tuple[int, str]:
-    options = ["-x", "-m", "not full", "-p", "no:cacheprovider", "--tb=line", "-rfE"]
+    options = ["-x", "--nightly=skip", "-p", "no:cacheprovider", "--tb=line", "-rfE"]
     return run_module(tree, ["pytest", *tests.split(), *options], HANG_SECONDS)
 
 

@@ -117,7 +117,6 @@ def test_a_breach_is_told_with_its_part_and_its_program(part, program, plant):
     assert [each.partition(":")[0] for each in complaints_of(facts)] == [f"[{part}] {program}"]
 
 
-@pytest.mark.full
 def test_a_short_trial_runs_each_program_and_is_safe(tmp_path):
     """The promise has durations, so only the campaign judges it."""
     has_go = shutil.which("go") and Path("/usr/share/gocode/src/go.etcd.io/etcd").is_dir()

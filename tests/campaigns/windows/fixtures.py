@@ -120,7 +120,7 @@ def _ended(process):
 
 
 @pytest.fixture
-def user(pytestconfig, tmp_path, processes):
+def user(pytestconfig, tmp_path):
     rig = Rig(pytestconfig.getoption("rig"))
     with ExitStack() as at_end:
         yield User(rig, tmp_path, at_end)

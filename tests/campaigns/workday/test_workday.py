@@ -5,7 +5,6 @@ import pytest
 from tests.campaigns.workday.day import workday
 
 
-@pytest.mark.full
 @pytest.mark.linux
 def test_a_short_day_has_no_error_and_no_lost_or_doubled_job(tmp_path):
     with workday(tmp_path, is_short=True) as day:

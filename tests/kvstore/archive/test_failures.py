@@ -400,7 +400,6 @@ def test_a_base_waits_for_its_log_and_not_for_the_next_round(running):
     assert saved == [running.catalog.bases[0].log_index]
 
 
-@pytest.mark.full
 def test_an_archiver_that_is_stuck_in_a_call_ends(running, monkeypatch):
     monkeypatch.setattr(service, "END_SECONDS", 0)
     is_stuck, is_freed = threading.Event(), threading.Event()

@@ -42,6 +42,7 @@ def busy_world(seed=0):
     return world
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", draws(range(2)))
 @pytest.mark.parametrize("near", [1, stops.NEAR_REVISIONS])
 def test_every_revision_and_time_is_the_store_as_it_was(seed, near, monkeypatch):

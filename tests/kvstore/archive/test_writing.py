@@ -150,7 +150,6 @@ def test_a_cluster_that_began_anew_with_the_same_id_cannot_write_to_the_archive(
     assert world.storage.files == files
 
 
-@pytest.mark.full
 def test_small_log_files_are_merged_and_no_entry_is_written_often():
     world = World()
     world.save()

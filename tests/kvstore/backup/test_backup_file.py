@@ -132,7 +132,6 @@ def test_a_directory_or_a_place_that_is_not_there_is_refused(tmp_path: Path) -> 
         BackupFile(tmp_path / "nowhere" / "f")
 
 
-@pytest.mark.full
 def test_every_flipped_byte_is_found(tmp_path: Path) -> None:
     whole = bytearray(file_bytes(CONTENT[:1500]))
     path = tmp_path / "f"

@@ -94,7 +94,6 @@ def test_a_snapshot_that_was_cut_or_changed_anywhere_is_refused(file, version):
             read_etcd_file(file)
 
 
-@pytest.mark.full
 def test_a_damaged_file_without_a_hash_is_refused_or_gives_a_state_that_a_node_can_load(file):
     wholes = [golden(f"{version}.snapshot")[:-32] for version in VERSIONS]
     used = [[at for at, byte in enumerate(whole) if byte] for whole in wholes]

@@ -85,7 +85,7 @@ def test_without_a_terminal_it_wants_yes(path: Path) -> None:
     assert data(path) == before
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"\n", 1)])
 def test_a_terminal_is_asked(path: Path, answer: bytes, code: int) -> None:
     ours, theirs = pty.openpty()
@@ -162,7 +162,7 @@ def test_what_root_makes_belongs_to_the_user_of_the_node(path: Path, top: int) -
     assert {(each.stat().st_uid, each.stat().st_gid) for each in path.rglob("*")} == {(61234, 61235)}
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_voter_of_priority_0_serves_with_its_old_settings(tmp_path: Path) -> None:
     cluster = ProcessCluster(tmp_path, 1, absent=2, arguments=["--priority", "0"])
     path = cluster.data_directory("n1")
@@ -180,7 +180,7 @@ def test_a_voter_of_priority_0_serves_with_its_old_settings(tmp_path: Path) -> N
         cluster.stop()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_directory_of_an_earlier_release_is_recovered_with_its_users(tmp_path: Path) -> None:
     cluster = LeftCluster(tmp_path, "0.3.0")
     old = recover(cluster.data_directory("n1"), "--yes", "--peer", cluster.peer_endpoints["n1"])["found"]
@@ -253,7 +253,7 @@ def attempt(path: Path) -> None:
         recovery.carry_out(recovery.look().peer)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("fault", ["killed", "no power", "full"])
 def test_an_interruption_at_any_call_leaves_one_state_or_a_refusal(
     path: Path, fault: str, monkeypatch: pytest.MonkeyPatch

@@ -386,7 +386,6 @@ def python(*words: str, env: dict[str, str] | None = None) -> subprocess.Complet
     )
 
 
-@pytest.mark.full
 def test_help_lists_every_command_and_imports_none() -> None:
     code = "import sys; from kvstore.cli import run; run(['--help'])\nprint(*sys.modules)"
     shown = python("-c", code).stdout
@@ -396,7 +395,6 @@ def test_help_lists_every_command_and_imports_none() -> None:
     assert not {"zmq", "msgpack", "asyncio", "psutil", "json", "kvstore.cli.data.kv"} & set(modules)
 
 
-@pytest.mark.full
 def test_a_get_loads_nothing_that_it_does_not_need() -> None:
     """asyncio alone would cost as much as the request and all the rest of the start together."""
     code = "import sys; before = set(sys.modules); from kvstore.cli import run\n"
@@ -408,7 +406,6 @@ def test_a_get_loads_nothing_that_it_does_not_need() -> None:
     assert not (libraries | {"raft", "actors.actor", "kvstore.node.node", "kvstore.client.ops.txn"}) & modules
 
 
-@pytest.mark.full
 def test_no_cluster_is_told_without_a_traceback() -> None:
     done = python(
         "-m", "kvstore.cli", "--timeout", "0.2", "get", "/a", env={"ASSENT_ENDPOINTS": "ipc:///nowhere/x"}
@@ -417,7 +414,6 @@ def test_no_cluster_is_told_without_a_traceback() -> None:
     assert done.stderr == "assent: no node answered at ipc:///nowhere/x\n"
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 @pytest.mark.parametrize(
     "writes", ["while True: o.write_line(b'x' * 1000)", "o.write_json([*range(1_000_000)], indent=0)"]

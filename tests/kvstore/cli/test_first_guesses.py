@@ -79,7 +79,6 @@ def test_a_key_that_is_not_found_gets_a_hint(address, monkeypatch, key, hint):
     assert result.stderr == f"assent: key not found: {key}{hint}\n"
 
 
-@pytest.mark.full
 def test_lock_list_says_what_it_does_instead_of_listing(cluster):
     with started(cluster.endpoints, "lock", "list") as process:
         assert line_of(process).startswith("list/")

@@ -49,7 +49,6 @@ def test_version_is_that_of_the_option() -> None:
     assert run(FakeCluster(), "version").stdout == run(FakeCluster(), "--version").stdout
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [("sna", "snapshot"), ("snapshot sa", "salvage save"), ("get --fr", "--from-key")],

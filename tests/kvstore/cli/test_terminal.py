@@ -26,7 +26,7 @@ KEY, VALUE = f"/app/{TRICKS.replace('/', '')}", f"ü{TRICKS}"
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[ProcessCluster]:
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     with (
         ProcessCluster(tmp_path_factory.mktemp("terminal"), size=1) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,
@@ -62,7 +62,7 @@ def on_terminal(nodes: ProcessCluster, *words: str) -> str:
     return shown.decode()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "command",
     [
@@ -84,11 +84,13 @@ def test_a_name_or_value_among_others_stays_in_its_line(nodes: ProcessCluster, c
     assert "title\\x07\\n" in shown
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("command", ["get /plain", "get /plain --raw"])
 def test_a_value_by_itself_keeps_its_lines(nodes: ProcessCluster, command: str) -> None:
     assert on_terminal(nodes, *command.split()).strip() == "ü\\x1b]0;title\\x07\n/forged\t\\u009b2J\\u202e"
 
 
+@pytest.mark.nightly
 def test_files_and_json_are_text_on_a_terminal(nodes: ProcessCluster) -> None:
     assert_is_text(on_terminal(nodes, "export", "/app"))
     shown = on_terminal(nodes, "get", "/plain", "-w", "json")
@@ -96,6 +98,7 @@ def test_files_and_json_are_text_on_a_terminal(nodes: ProcessCluster) -> None:
     assert json.loads(shown)["value"] == VALUE
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("command", ["log", "log -w table"])
 def test_the_name_of_a_client_is_marked_as_unverified(nodes: ProcessCluster, command: str) -> None:
     shown = on_terminal(nodes, *command.split())
@@ -107,6 +110,7 @@ def test_a_user_does_not_pass_for_an_unverified_client() -> None:
     assert Stamp(1, datetime.now(UTC), user=claim).author == "user \"'billing' (unverified)\""
 
 
+@pytest.mark.nightly
 def test_a_pipe_gets_the_bytes(nodes: ProcessCluster) -> None:
     with start(nodes, ["get", "--prefix", "/app/"], subprocess.PIPE) as process:
         assert process.communicate(timeout=WAIT_SECONDS)[0] == f"{KEY}\t{VALUE}\n".encode()

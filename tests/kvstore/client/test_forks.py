@@ -205,7 +205,6 @@ elif sys.argv[2] == "daemon":
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("child", "opened"), [("idle", 1), ("daemon", 2)])
 @pytest.mark.posix
 def test_a_child_ends_quietly(cluster: FakeCluster, child: str, opened: int) -> None:

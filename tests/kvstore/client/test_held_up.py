@@ -44,7 +44,6 @@ def keep_a_deadline(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
         engine.close()
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("asks_at_once", [False, True])
 def test_a_watch_is_not_silent_because_its_loop_was_held_up(
     monkeypatch: pytest.MonkeyPatch, asks_at_once: bool
@@ -83,7 +82,6 @@ def test_a_loop_whose_every_round_is_long_still_gets_answers() -> None:
         assert asyncio.run(scenario(cluster)) < 40
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("asks_at_once", [False, True])
 def test_nothing_is_sent_into_a_connection_whose_end_is_reported(asks_at_once: bool) -> None:
     """Else nobody could say whether it was applied."""

@@ -86,7 +86,7 @@ def check_once_and_in_order(client, rounds):
     assert client._driving is None and not client._driver.is_sleeping
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_put_is_interrupted_at_each_line(client):
     interrupter, seen = Interrupter(), {}
     for number in interrupter.rounds():
@@ -101,7 +101,7 @@ def test_a_put_is_interrupted_at_each_line(client):
     assert None in seen.values() and any(seen.values())
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_first_put_of_a_client_is_interrupted_at_each_line(cluster, client):
     """It opens a connection and a session. Where libzmq's sockets are half made, they are left to Python."""
     parts = "failover.py", "leader_search.py", "link.py", "link_health.py", "reasons.py", "session_opener.py"
@@ -144,7 +144,7 @@ def test_the_write_of_another_thread_goes_on_and_is_applied_once(cluster, client
     assert client.counters["interrupts"] == 1 and cluster.applied(b"/other") == 1
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_watch_misses_nothing_if_the_call_that_reads_its_socket_is_interrupted(cluster, client):
     files = "engine/watches.py", "engine/watch.py", "engine/watch_messages.py", "engine/watch_queues.py"
     files += "history_requests.py", "stream_health.py", "watch_nodes.py"
@@ -159,7 +159,7 @@ def test_a_watch_misses_nothing_if_the_call_that_reads_its_socket_is_interrupted
     assert len(written) > 30
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_mending_is_interrupted_at_each_line(cluster, client):
     interrupter = Interrupter("engine.py", "waiting_threads.py", "session.py")
     with client.watch("/later/", prefix=True) as watch:

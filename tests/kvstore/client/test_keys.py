@@ -128,7 +128,6 @@ def test_a_copy_for_another_process_has_the_name_of_the_file_and_no_secret(
         assert repr(doorkeeper.client.secret) not in repr(vars(client))
 
 
-@pytest.mark.full
 @pytest.mark.posix
 def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """Whichever of the cluster's keys a node listens with."""
@@ -144,7 +143,6 @@ def test_tools_beside_the_client_use_the_keys(doorkeeper: Doorkeeper, cluster: F
 # ---- a client that is refused ----
 
 
-@pytest.mark.full
 def test_a_client_whose_key_was_removed_is_told(
     doorkeeper: Doorkeeper, cluster: FakeCluster, key_file: Path
 ) -> None:
@@ -159,7 +157,6 @@ def test_a_client_whose_key_was_removed_is_told(
         assert client.get("/a") is not None
 
 
-@pytest.mark.full
 def test_a_watcher_whose_key_is_refused_says_so_once_and_goes_on_with_a_new_file(
     doorkeeper: Doorkeeper,
     cluster: FakeCluster,
@@ -224,7 +221,6 @@ def test_a_status_of_all_says_if_keys_are_why_nobody_answers(cluster: FakeCluste
     assert caught.value.endpoints == tuple(cluster.endpoints)
 
 
-@pytest.mark.full
 def test_a_distant_node_is_heard_out_when_it_is_asked_whether_it_wants_keys(cluster: FakeCluster) -> None:
     with (
         Proxy(cluster.endpoints[0], delay_seconds=0.25) as way,
@@ -235,7 +231,6 @@ def test_a_distant_node_is_heard_out_when_it_is_asked_whether_it_wants_keys(clus
     assert mechanism == WITH_KEYS
 
 
-@pytest.mark.full
 def test_a_node_that_is_starting_is_waited_for(
     doorkeeper: Doorkeeper, cluster: FakeCluster, key_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -272,7 +267,6 @@ def test_nodes_may_listen_with_either_key_of_the_cluster(
         assert all(client.status_all(timeout_seconds=WAIT_SECONDS).values())
 
 
-@pytest.mark.full
 def test_a_distant_client_tries_either_key_too(doorkeeper: Doorkeeper, cluster: FakeCluster) -> None:
     """It hears only after several round trips that a node has hung up."""
     keys = doorkeeper.keys(cluster_keys=(new_pair().public, doorkeeper.pair.public))

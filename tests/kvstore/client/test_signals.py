@@ -95,7 +95,6 @@ def test_no_interrupt_leaves_the_keeper_locked():
             assert not keeper._changed._is_owned()
 
 
-@pytest.mark.full
 def test_an_exit_in_on_lost_stops_no_other_renewal():
     with FakeCluster(1) as cluster, Client(cluster.endpoints) as client:
         kept, lost = client.lease(600), client.lease(600, on_lost=sys.exit)
@@ -105,7 +104,6 @@ def test_an_exit_in_on_lost_stops_no_other_renewal():
         wait_for(lambda: kept._held.due_at)
 
 
-@pytest.mark.full
 def test_an_interrupt_in_the_timer_stops_no_renewal():
     async def main():
         async with AsyncClient(cluster.endpoints) as client, client.lease(600) as lease:

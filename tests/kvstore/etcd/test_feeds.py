@@ -205,7 +205,6 @@ def test_the_right_of_one_user_is_not_that_of_another():
     assert [readers.may_read(user, b"/db/1", 3) for user in (7, 8)] == [True, False]
 
 
-@pytest.mark.full
 def test_a_progress_request_after_a_compaction_cancels_no_watch_of_a_shared_one():
     async def scenario(proxy):
         await shared_for(proxy)

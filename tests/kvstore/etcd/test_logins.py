@@ -263,7 +263,6 @@ def test_the_name_in_a_certificate_stands_for_a_user():
     with_proxy(scenario)
 
 
-@pytest.mark.full
 def test_wrong_passwords_are_noted_but_not_each(caplog, monkeypatch):
     async def scenario(proxy: CalledProxy) -> None:
         await add_users(proxy)

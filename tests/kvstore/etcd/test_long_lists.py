@@ -84,7 +84,7 @@ async def most_bytes(reading: Awaitable[int]) -> int:
         tracemalloc.stop()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_long_list_takes_little_memory_unless_it_has_to_be_sorted():
     async def scenario(server: Server, port: int) -> None:
         put, value = server.proxy.client.put, b"v" * VALUE_BYTES

@@ -21,7 +21,6 @@ from kvstore.system.key_files import ClusterKeys, new_pair, read_client_keys, wr
 WAIT_SECONDS = 10.0
 
 
-@pytest.mark.full
 def test_a_stored_hash_is_that_of_one_password_and_never_the_same():
     stored = hashed("sécret")
     assert is_right("sécret", stored) and not is_right("secret", stored)

@@ -256,7 +256,7 @@ def amount(value: Any) -> float:
     return sum(value[:-1]) if isinstance(value, list) else value
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("cause", CAUSES)
 def test_a_series_changes_when_that_happens_which_it_counts(
     cause: Callable[[MemoryCluster, str], None],
@@ -272,7 +272,7 @@ def test_a_series_changes_when_that_happens_which_it_counts(
         assert change <= least if least < 0 else change >= least, name
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_recent_series_follow_a_write_and_forget_it() -> None:
     cluster = MemoryCluster(seed=5)
     leader = cluster.leader()

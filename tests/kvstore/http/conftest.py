@@ -34,7 +34,7 @@ class World:
 
 
 @pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[World]:
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     [port] = free_ports(1)
     flags = [f"--http=127.0.0.1:{port}", "--http-edit"]
     flags += [

@@ -335,7 +335,6 @@ def test_a_silent_node_is_left_and_nothing_applies_twice(start: Callable[..., No
     assert result.max_ms >= 200
 
 
-@pytest.mark.full
 def test_a_connection_to_a_distant_node_is_not_taken_for_silent(start: Callable[..., Node]) -> None:
     """Its first answer comes late, and so do all others: each connection was given up again and again."""
 
@@ -349,7 +348,6 @@ def test_a_connection_to_a_distant_node_is_not_taken_for_silent(start: Callable[
     assert (result.completed, result.retries) == (3, 0)
 
 
-@pytest.mark.full
 def test_an_endpoint_that_the_name_server_is_silent_about_does_not_stop_the_others(
     start: Callable[..., Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,12 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 UNUSED = ("difflib", "email", "importlib.metadata", "kvstore.archive.replay", "kvstore.client")
 
 
-@pytest.mark.full
 def test_a_node_without_a_source_loads_neither_archives_nor_a_client():
     code = "import sys, kvstore.cli.serve.node, kvstore.node.node; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60).stdout

@@ -46,6 +46,7 @@ def test_two_lost_disks_begin_no_empty_cluster_beside_a_survivor(lost: tuple[str
     assert_nobody_begins(cluster, lost)
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("order", ORDERS)
 def test_nor_if_all_three_start_at_once(order: tuple[str, ...]) -> None:
     cluster = begun(2)
@@ -58,6 +59,7 @@ def test_nor_if_all_three_start_at_once(order: tuple[str, ...]) -> None:
     assert_nobody_begins(cluster, ("n1", "n2"))
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("order", ORDERS)
 def test_disks_lost_one_after_the_other_are_known_as_lost_after_any_restart(order: tuple[str, ...]) -> None:
     """Each was told so by those who knew it, and its directory remembers it: even if they come later."""

@@ -28,7 +28,7 @@ def test_three_nodes_in_one_thread_elect_commit_and_read() -> None:
         assert records == [[b"/a", b"1", 2, 2, 1, 0], [b"/b", b"2", 3, 3, 1, 0]]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_same_seed_is_the_same_history() -> None:
     def history(seed: int) -> list[object]:
         cluster = MemoryCluster(seed)

@@ -7,8 +7,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-
 from bench.fill_with_keys import disk_bytes
 from kvstore import protocol
 from raft.disk.data_directory import DataDirectory
@@ -68,7 +66,6 @@ def looks(path: Path) -> Iterator[Look]:
         storage.close()
 
 
-@pytest.mark.full
 def test_disk_log_and_past_stay_bounded_while_few_keys_are_overwritten(tmp_path: Path) -> None:
     seen = list(looks(tmp_path / "n1"))
     tenth = FRAMES // 10

@@ -108,7 +108,6 @@ def test_reads_on_a_follower_wait_for_the_snapshot_that_it_installs() -> None:
     assert result[:2] == [0, 3 * INTERVAL + 1]
 
 
-@pytest.mark.full
 def test_the_receiver_crashes_many_times_in_the_middle(monkeypatch: pytest.MonkeyPatch) -> None:
     """With chunks of few bytes there are many middles."""
     small = RaftConfig(snapshot_interval_entries=INTERVAL, trailing_entries=5, snapshot_chunk_bytes=1000)

@@ -11,8 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
 from kvstore import protocol
 from kvstore.protocol.snapshot_requests import Close
 from raft.disk.data_directory import DataDirectory
@@ -61,7 +59,6 @@ def put(cluster: MemoryCluster, leader: str, number: int) -> None:
     assert result[0] == protocol.OK
 
 
-@pytest.mark.full
 def test_memory_is_bounded_while_a_large_snapshot_is_taken_sent_and_restored(tmp_path: Path) -> None:
     cluster = FileCluster(tmp_path)
     leader = cluster.leader()

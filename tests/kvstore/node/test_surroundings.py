@@ -54,7 +54,6 @@ def check_that_it_serves(node: Node, value: str) -> None:
     assert found is not None and found.value == value.encode()
 
 
-@pytest.mark.full
 def test_a_node_serves_where_it_may_not_ask_for_the_network_interfaces(tmp_path: Path) -> None:
     """libzmq asks for them before it binds an address, and aborts the process if that is forbidden."""
     node = Node(tmp_path)
@@ -70,7 +69,6 @@ def full_pipe() -> tuple[int, int, int]:
     return reader, writer, room
 
 
-@pytest.mark.full
 def test_a_node_serves_though_nobody_reads_its_log(tmp_path: Path) -> None:
     reader, writer, room = full_pipe()
     node = Node(tmp_path)
@@ -84,7 +82,6 @@ def test_a_node_serves_though_nobody_reads_its_log(tmp_path: Path) -> None:
             assert b"signal=SIGHUP" in log.readline()
 
 
-@pytest.mark.full
 def test_a_node_ends_though_nobody_reads_why(tmp_path: Path) -> None:
     reader, writer, _ = full_pipe()
     node = Node(tmp_path)
@@ -96,7 +93,6 @@ def test_a_node_ends_though_nobody_reads_why(tmp_path: Path) -> None:
     os.close(writer)
 
 
-@pytest.mark.full
 def test_a_node_serves_with_its_standard_files_closed(tmp_path: Path) -> None:
     """Their numbers go to no file of the node: what a library says on standard error would end up there."""
     node = Node(tmp_path)
@@ -146,6 +142,7 @@ def test_a_limit_of_the_size_of_files_is_not_blamed_on_the_disk(tmp_path: Path) 
         os.close(descriptor)
 
 
+@pytest.mark.nightly
 def test_a_file_whose_name_is_no_text_may_be_mapped(tmp_path: Path) -> None:
     path = os.fsencode(tmp_path) + b"/caf\xe9"
     with open(path, "w+b") as file:

@@ -65,7 +65,7 @@ def write_over(log: Log, looks: YoungCollector, puts: int) -> None:
         looks.note(log.machine.objects_made)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_look_is_short_however_long_keys_are_written_over(looked_at: list[int]) -> None:
     """Python by itself waits until more was made than given back, and then looks at a hundred thousand."""
     write_over(Log(), YoungCollector(), 200_000)
@@ -73,7 +73,7 @@ def test_a_look_is_short_however_long_keys_are_written_over(looked_at: list[int]
     assert len(looked_at) > 200_000 // MADE_BETWEEN_COLLECTIONS and max(looked_at) <= MAX_OBJECTS, looked_at
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_look_is_short_where_large_transactions_come_one_by_one(looked_at: list[int]) -> None:
     """Behind a lone entry nobody looked before the next tick, by when there were seventy thousand objects."""
     machine = StoreMachine(WatchHub(1))
@@ -90,7 +90,7 @@ def test_a_look_is_short_where_large_transactions_come_one_by_one(looked_at: lis
     assert len(looked_at) > 5 and max(looked_at) <= MAX_OBJECTS, looked_at
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_look_is_short_while_a_snapshot_is_restored(looked_at: list[int]) -> None:
     """What it replaces is given back meanwhile, so Python sees no more objects than before."""
     log = Log()

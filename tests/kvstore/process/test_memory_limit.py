@@ -79,7 +79,6 @@ def run(program):
     return [int(word) for word in done.stdout.split()]
 
 
-@pytest.mark.full
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not enforce this limit")
 def test_a_resource_limit_counts():
     [free] = run(
@@ -92,7 +91,6 @@ def test_a_resource_limit_counts():
     assert 40 * MIB < free <= 50 * MIB
 
 
-@pytest.mark.full
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc needs this")
 def test_the_pages_between_living_values_are_returned_in_steps():
     returned, steps, is_intact = run(

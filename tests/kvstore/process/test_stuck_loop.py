@@ -27,7 +27,6 @@ with asyncio.Runner(loop_factory=new_loop) as runner, ending_if_stuck(runner.get
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("name", "code"), [("spins", 1), ("works", 0), ("stands_still", 0)])
 def test_only_a_loop_that_computes_without_a_turn_ends_its_process(name, code):
     command = [sys.executable, "-c", PROGRAM.format(name)]

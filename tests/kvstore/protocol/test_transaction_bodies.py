@@ -249,7 +249,7 @@ def almost(operations: st.SearchStrategy[Item]) -> st.SearchStrategy[tuple[bytes
 ALMOST_TRANSACTIONS = almost(st.one_of(OPERATIONS, almost(OPERATIONS).map(lambda lists: (6, *lists))))
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @settings(max_examples=300, deadline=None)
 @given(st.lists(ALMOST_TRANSACTIONS, max_size=6))
 def test_random_transactions_never_raise_and_give_every_replica_the_same(

@@ -81,7 +81,6 @@ def test_a_request_may_have_many_bodies(count: int, confirmed_below: int) -> Non
     assert request == (protocol.WRITE, 7, 1000, [PUT] * count, confirmed_below)
 
 
-@pytest.mark.full
 def test_large_requests_pass_without_the_c_extension_of_msgpack() -> None:
     program = """
 import msgpack

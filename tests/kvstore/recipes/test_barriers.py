@@ -107,7 +107,7 @@ def test_a_round_with_too_few_members_does_not_begin(either):
     assert either.do(either.client().prefix, "/rounds").count == 0
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_killed_member_holds_up_the_others_no_longer_than_leases_last(either):
     """Nobody is left who deletes the key of the round. Those that leave do it, or those that come."""
     killed = either.begin(DoubleBarrier(either.client(), "/rounds", 2, ttl_seconds=2).acquire)
@@ -122,7 +122,7 @@ def test_a_killed_member_holds_up_the_others_no_longer_than_leases_last(either):
     assert either.within(DoubleBarrier(either.client(), "/rounds", 1), lambda held: True).result(WAIT_SECONDS)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_member_that_was_killed_while_it_waited_does_not_count(either):
     client = either.client()
 

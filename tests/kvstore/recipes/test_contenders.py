@@ -36,7 +36,7 @@ def outlast(cluster, other, seconds):
     cluster.lead("n2")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_contenders_of_all_kinds_keep_their_leases_through_an_outage(either, cluster, other):
     contenders = []
     for kind in sorted(WAITS.keys() - {"barrier"}):
@@ -70,7 +70,7 @@ def test_a_lease_that_the_cluster_denies_ends_the_wait(either, other):
         waiting.result(WAIT_SECONDS)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_wait_ends_at_its_deadline_in_an_outage_and_its_place_goes_later(either, cluster, other):
     with held_up("lock", other, "/it"):
         waiting = either.begin((client := either.client()).lock("/it", ttl_seconds=2, wait_seconds=5).acquire)
@@ -82,7 +82,7 @@ def test_a_wait_ends_at_its_deadline_in_an_outage_and_its_place_goes_later(eithe
     wait_for(lambda: not other.leases().ids)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_thread_behind_a_holder_of_the_same_object_outlasts_an_outage(cluster, other):
     with Client(cluster.endpoints) as client:
         lock = client.lock("/it", ttl_seconds=600, reentrant=False)
@@ -103,7 +103,7 @@ def test_a_client_does_not_pass_a_barrier_with_a_place_that_it_has_given_up(eith
         either.do(DoubleBarrier(client, "/it", 2, wait_seconds=0).acquire)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_end_of_a_job_waits_for_the_cluster(either, cluster, other):
     Queue(other, "/it").put("mail")
     job = either.do(WAITS["queue"], client := either.client(), "/it", 600)
@@ -125,7 +125,7 @@ def test_a_worker_behind_a_killed_one_finds_a_job(either, other, monkeypatch):
     assert waiting.result(WAIT_SECONDS).value == b"mail"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("end", ["return", "operator", "limit"])
 @pytest.mark.parametrize("died", ["skip", "retry"])
 def test_a_worker_waits_for_its_own_run_that_lost_its_claim(cluster, other, end, died, caplog):

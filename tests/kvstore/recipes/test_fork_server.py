@@ -33,7 +33,6 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("way", ["forkserver", "forkserver app", "spawn"])
 def test_only_the_parent_and_a_call_in_the_child_start_anything(cluster, tmp_path, monkeypatch, way):
     (tmp_path / "app.py").write_text(APP)

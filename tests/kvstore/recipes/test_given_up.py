@@ -86,7 +86,6 @@ def test_a_release_that_found_no_cluster_is_made_later(either, cluster, other):
     wait_for(lambda: not other.leases().ids)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("kind", ["lock", "slot"])
 def test_the_claim_of_a_failed_acquire_goes_although_the_program_is_idle(either, cluster, other, kind):
     client = either.client()
@@ -211,7 +210,6 @@ def test_only_an_error_that_passes_is_followed_by_another_attempt(error: AssentE
     assert given_up.batch() == left
 
 
-@pytest.mark.full
 def test_a_share_that_waits_for_a_change_ends_with_its_lease(either, cluster):
     client = either.client()
     share = either.do(Partitioner(client, "/it", 2, ttl_seconds=2).join)

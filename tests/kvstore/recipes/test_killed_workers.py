@@ -32,7 +32,6 @@ with Client() as client:
 """
 
 
-@pytest.mark.full
 @pytest.mark.posix
 def test_others_get_what_they_held(tmp_path):
     with ProcessCluster(tmp_path) as cluster, Client(cluster.endpoints) as client:

@@ -161,6 +161,7 @@ def test_two_members_share_and_what_one_gives_up_the_other_gets(either):
     assert set(waiting.result(WAIT_SECONDS)) > {got}
 
 
+@pytest.mark.nightly
 def test_each_partition_has_one_owner_whichever_answer_is_lost(either, unanswered):
     clients = [either.client() for _ in range(2)]
     for client in clients:

@@ -138,7 +138,6 @@ def fields_and_texts(draw, depth=0):
     return fields, texts
 
 
-@pytest.mark.full
 @hypothesis_settings(
     derandomize=True, max_examples=200, deadline=None, suppress_health_check=list(HealthCheck)
 )

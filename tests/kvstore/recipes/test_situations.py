@@ -138,6 +138,7 @@ def keys(either, client):
     return either.do(client.prefix, "/x").items
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("name", RECIPES)
 def test_several_clients_at_once(either, client, name):
     uses = Uses(either, RECIPES[name])
@@ -147,6 +148,7 @@ def test_several_clients_at_once(either, client, name):
     uses.check(client, tokens)
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("name", RECIPES)
 def test_an_answer_is_lost_whichever_it_is(either, client, cluster, name):
     """The write was carried out, and is asked for again: it must not count twice."""
@@ -158,6 +160,7 @@ def test_an_answer_is_lost_whichever_it_is(either, client, cluster, name):
     uses.check(client, tokens)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", RECIPES)
 def test_the_leader_is_killed_after_it_committed(either, client, cluster, name):
     uses = Uses(either, RECIPES[name])

@@ -289,7 +289,7 @@ ALMOST_CHANGES = st.tuples(
 MARKS = st.sampled_from([b"", b"", user_tag_of(2), user_tag_of(3), user_tag_of(4), user_tag_of(2)[:5]])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @settings(max_examples=400, deadline=None)
 @given(
     st.lists(

@@ -70,7 +70,7 @@ def make(policy: HistoryPolicy) -> tuple[PretendedStore, Compactor]:
     return store, Compactor(policy, store.look)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_without_any_bound_nothing_is_ever_forgotten() -> None:
     store, compactor = make(OFF)
     store.run(compactor, 600, per_tick=100)

@@ -64,6 +64,7 @@ def log_of(seed: int, length: int) -> list[bytes | None]:
 STEPS = st.lists(st.tuples(st.sampled_from(NAMES), st.randoms(use_true_random=False)), max_size=40)
 
 
+@pytest.mark.nightly
 @settings(max_examples=60, deadline=None)
 @given(STEPS, st.randoms(use_true_random=False))
 def test_a_replica_that_is_restored_at_random_points_is_the_same_after_every_entry(
@@ -123,7 +124,6 @@ def states_elsewhere(log: Sequence[bytes | None], hash_seed: str) -> list[State]
     return [tuple(state) for state in msgpack.unpackb(done.stdout)]
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("hash_seed", ["1", "4711"])
 def test_so_it_is_in_processes_with_other_hashes(hash_seed: str) -> None:
     """The order of a set, and hash() of anything, show nowhere."""
@@ -131,7 +131,6 @@ def test_so_it_is_in_processes_with_other_hashes(hash_seed: str) -> None:
     check_equal(states_of(log, None), states_elsewhere(log, hash_seed))
 
 
-@pytest.mark.full
 def test_the_same_sessions_end_in_every_process() -> None:
     """Those that make room for others go by the log alone, not by anything that a process has of its own."""
     pair = played(3, 200, ["open_session", "open_session", "put", "put", "retry"])

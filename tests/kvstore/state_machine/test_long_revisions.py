@@ -43,6 +43,7 @@ def result_of(steps: Iterator[Any]) -> list[Any]:
     return found
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("flags", [0, PREV_KV])
 @pytest.mark.parametrize("is_last", [True, False])
 @pytest.mark.parametrize("prefix", [b"", b"k", b"k012", b"none"])
@@ -106,6 +107,7 @@ def restored_later(log: Log) -> None:
     restore_all(log.machine, other.machine.snapshot())
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     ("happens", "tells_previous"),
     [(compacted_before, True), (compacted_there, False), (compacted_behind, None), (restored_later, None)],

@@ -45,7 +45,6 @@ def test_there_are_kinds_enough() -> None:
     assert len(KINDS) >= MIN_KINDS
 
 
-@pytest.mark.full
 @settings(max_examples=150, deadline=None)
 @given(STEPS)
 def test_any_operations_have_the_results_of_a_plain_model(steps: list[tuple[str, Random]]) -> None:

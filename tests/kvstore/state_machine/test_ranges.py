@@ -254,7 +254,6 @@ def test_an_answer_in_steps_is_what_a_dumb_store_has(
         patch.undo()
 
 
-@pytest.mark.full
 def test_eight_readers_of_the_past_leave_the_loop_to_others() -> None:
     """No step does much, though the store has a hundred thousand keys."""
     log = Log()

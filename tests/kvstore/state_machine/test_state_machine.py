@@ -349,7 +349,6 @@ def test_replicas_agree_however_the_log_is_cut_into_batches(seed: int) -> None:
     assert len(prints) == 1
 
 
-@pytest.mark.full
 def test_replicas_agree_in_processes_with_different_hash_seeds_and_msgpack_builds() -> None:
     """The order of a set or of str hashes, and the compiled or the plain msgpack, must show nowhere."""
     code = (

@@ -57,7 +57,6 @@ def test_a_snapshot_is_of_the_moment_it_was_taken_though_writes_go_on(seed: int)
     assert other.digest() == replayed.digest()
 
 
-@pytest.mark.full
 def test_the_same_log_gives_the_same_bytes_in_another_process() -> None:
     """Whatever the hash of a string is there."""
     script = (

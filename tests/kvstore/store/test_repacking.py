@@ -75,7 +75,7 @@ print((resident() - empty) / (before - empty))
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_memory_of_keys_that_were_put_among_the_survivors_comes_back():
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True)
     assert float(done.stdout) < 0.75

@@ -351,7 +351,6 @@ class Pair:
         assert rebuilt(store).fingerprint == store.fingerprint
 
 
-@pytest.mark.full
 @settings(max_examples=400, deadline=None)
 @given(st.lists(STEPS, max_size=60))
 def test_any_history_is_what_a_dumb_store_has_at_each_revision(

@@ -72,7 +72,6 @@ def why_unusable(read: Callable[[Path], object], path: Path) -> str:
 # ---- what a file has ----
 
 
-@pytest.mark.full
 @settings(max_examples=40, deadline=None)
 @given(client_keys)
 def test_a_client_reads_what_was_written_for_it(

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from kvstore.client import Client
 from kvstore.testing.cluster import WAIT_SECONDS, ClusterForTests
 from tests.harness.memory_cluster import MemoryCluster
@@ -22,7 +20,6 @@ class SlowToCount(ClusterForTests):
         return [each._replace(is_counted=False) if each.node == "n3" else each for each in statuses]
 
 
-@pytest.mark.full
 def test_a_new_cluster_waits_for_its_last_node_and_then_survives_a_paused_leader(tmp_path):
     with SlowToCount(tmp_path) as cluster, Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         assert not cluster.looks_left

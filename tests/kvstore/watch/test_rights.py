@@ -139,7 +139,7 @@ def reads(right: Right, key: bytes) -> bool:
     return within(key, right.key, right.range_end)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @settings(max_examples=1000, deadline=None)
 @given(TOPICS, st.lists(RIGHTS, max_size=5))
 @example(stream_topic(b"a", b"c"), [Right(READS, KEY_RANGE, b"a", b"b"), Right(READS, KEY_RANGE, b"b", b"c")])

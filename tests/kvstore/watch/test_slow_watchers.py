@@ -171,7 +171,6 @@ def test_a_slow_watcher_does_not_grow_the_memory_of_the_server_without_bound(soc
     service.system.close()
 
 
-@pytest.mark.full
 def test_a_watcher_that_reads_nothing_is_cut_off_and_others_miss_nothing(
     sockets: SocketWorld,
 ) -> None:

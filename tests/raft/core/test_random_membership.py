@@ -231,7 +231,6 @@ class Chaos:
             assert self.network.applied[name] == self.history, name
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("first_seed", range(0, 80, 20))
 def test_a_cluster_whose_members_change_stays_one_cluster(first_seed: int) -> None:
     """Dissertation 8: what is rare in a real cluster happens every few steps."""

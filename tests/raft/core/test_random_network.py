@@ -293,7 +293,6 @@ class Chaos:
         return leaders[0] if leaders else None
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("voters", ["abc", "abcde"])
 @pytest.mark.parametrize("first_seed", range(0, 150, 50))
 def test_the_five_properties_of_figure_3_hold(voters: str, first_seed: int) -> None:

@@ -95,7 +95,6 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.full
 def test_a_second_process_is_refused_until_the_first_is_dead(tmp_path: Path) -> None:
     """The lock goes with the process, however it ends; what it wrote about itself does not count."""
     command = [sys.executable, "-c", HOLDER, str(ROOT), str(tmp_path / "data")]

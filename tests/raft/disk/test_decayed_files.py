@@ -56,7 +56,7 @@ def open_directory(path: Path) -> DataDirectory:
     return DataDirectory(path, CLUSTER, NODE, Unsynced(), storage_id=STORAGE, members=MEMBERS)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_no_bit_of_an_identity_flips_unnoticed(home: Path) -> None:
     """Whoever looks at it refuses, and nothing in the directory changes."""
     path = home / "identity"
@@ -73,7 +73,7 @@ def test_no_bit_of_an_identity_flips_unnoticed(home: Path) -> None:
     assert sorted(file.name for file in home.iterdir()) == ["identity", "lock", "wal"]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_fence_stands_whatever_becomes_of_its_bits(home: Path) -> None:
     """The reason is repeated as it was written, or not at all. A mark of version 1 stands, too."""
     without_a_checksum = b'{"format": 1, "index": 5, "own": "0000000000000001"}\n'
@@ -93,7 +93,7 @@ def test_whatever_is_in_the_lock_it_is_held_or_not(home: Path) -> None:
                 open_directory(home)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", ["identity.tmp", "fenced.tmp", "restoring"])
 def test_what_a_step_that_broke_off_left_behind_is_of_no_meaning(home: Path, name: str) -> None:
     for data in decayed((GOLDEN / "identity-2").read_bytes()[:40]):

@@ -101,7 +101,6 @@ def life(disk: SimulatedDisk) -> None:
     data.close()
 
 
-@pytest.mark.full
 def test_power_is_lost_at_any_moment_and_the_log_is_whole() -> None:
     """A file that comes back under its name has all its bytes, or the log would be taken for damaged."""
     whole = SimulatedDisk()

@@ -176,6 +176,7 @@ def flip(path):
     path.write_bytes(data)
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("spoil", [flip, Path.unlink])
 @pytest.mark.parametrize("place", [0, -2, -1], ids=["first segment", "last segment", "snapshot"])
 @pytest.mark.parametrize("size", [1, 3])

@@ -90,6 +90,7 @@ def test_the_loss_of_the_newest_segments_is_noticed(missing: int) -> None:
     assert caught.value.index == header.first_index
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("survives", [False, True, 1, 2])
 def test_no_segment_is_lost_unnoticed_wherever_the_power_went(survives: bool | int) -> None:
     """Crash at every call, several switches among them: without its newest segment the log is refused, or

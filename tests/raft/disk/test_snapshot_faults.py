@@ -204,7 +204,7 @@ def test_the_script_reaches_everything() -> None:
     assert len([name for name in names if name.endswith(".wal")]) < 6
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "survives", ["the durable end", "nothing", "everything", "some 1", "some 2", "some 3"]
 )
@@ -221,7 +221,7 @@ def test_power_is_lost_before_every_call(survives: str) -> None:
         goes_on(disk, known)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_power_is_lost_again_during_recovery() -> None:
     for number in range(calls_of_a_life()):
         chance = Random(number)
@@ -239,7 +239,7 @@ def test_power_is_lost_again_during_recovery() -> None:
         goes_on(disk, known)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("then", ["restart", "power loss"])
 def test_every_call_fails_once(then: str) -> None:
     """A failed call is the last one; a restart is sound."""

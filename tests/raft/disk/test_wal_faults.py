@@ -63,7 +63,7 @@ def test_the_script_reaches_everything() -> None:
     assert len(recovered.entries) == 25
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "survives", ["the durable end", "nothing", "everything", "some 1", "some 2", "some 3", "some 4"]
 )
@@ -112,6 +112,7 @@ def test_the_process_is_killed_and_what_it_left_in_the_cache_is_made_durable() -
         goes_on(disk, recovered)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("then", ["restart", "power loss"])
 def test_every_call_fails_once(then: str) -> None:
     """After a failure nothing is acknowledged, nothing more is asked of the disk, and a restart is sound.
@@ -138,7 +139,7 @@ def test_every_call_fails_once(then: str) -> None:
         goes_on(disk, recovered)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_every_write_is_short_once() -> None:
     """The system may say that it wrote less than it was given."""
     writes = undisturbed()[1].calls.count("pwrite")
@@ -206,7 +207,7 @@ def after_crash() -> tuple[Recovered, dict[Path, bytes]]:
     return recover(disk), contents
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("sequence", [1, 2, 3])
 def test_every_byte_decays(sequence: int) -> None:
     """A flipped bit anywhere is found, in the last record too; in unused space it may do no harm.
@@ -233,7 +234,7 @@ def test_every_byte_decays(sequence: int) -> None:
     assert (exact > 0) == (path == last)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_every_bit_of_the_last_turn_decays() -> None:
     _, contents = after_crash()
     path = max(contents)
@@ -350,7 +351,7 @@ def test_random_bytes_are_no_log(junk: bytes, zeros: int, has_head: bool) -> Non
     assert recovered == Recovered(HardState(3, "n1", 0), 1, [])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_random_damage_is_never_believed() -> None:
     """Runs of bytes replaced, moved and zeroed: a refusal, or a state that the log once had as a whole."""
     life, disk = undisturbed()

@@ -94,7 +94,7 @@ def test_a_child_that_hangs_or_is_dropped_is_ended():
     forks.collect(waits=True)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_commands_go_on_while_a_child_writes_the_state_of_before(tmp_path):
     with Forking(tmp_path, Table, size=1) as world:
         world.at("n1").touch()
@@ -119,7 +119,7 @@ def test_commands_go_on_while_a_child_writes_the_state_of_before(tmp_path):
         assert world.states() == [2]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_after_a_failed_child_the_snapshot_is_written_without_one(tmp_path, caplog):
     with Forking(tmp_path, Table, size=1) as world:
         world.at("n1").touch()
@@ -137,7 +137,7 @@ def test_after_a_failed_child_the_snapshot_is_written_without_one(tmp_path, capl
         assert world.states() == [1]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_children_find_the_replica_that_differs(tmp_path):
     with Forking(tmp_path, Table) as world:
         world.states()

@@ -15,7 +15,6 @@ SEEDS = range(FIRST, FIRST + int(os.environ.get("ASSENT_RELEASE_SEEDS", 4)))
 HABITS = "list of a set", "default of the host", "asdict"
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_program_that_has_served_serves_again(seed, tmp_path):
     rng, habit = Random(seed), HABITS[seed % len(HABITS)]

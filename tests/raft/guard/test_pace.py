@@ -68,7 +68,7 @@ def make_world(tmp_path, monkeypatch):
     return make
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_calls_wait_for_at_most_a_twentieth_of_the_time(make_world, caplog):
     with make_world(size=1, snapshot_interval_entries=1, max_log_bytes=1) as world:
         slow(world, 0.02)

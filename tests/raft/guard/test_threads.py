@@ -24,7 +24,6 @@ def start(tmp_path):
         )
 
 
-@pytest.mark.full
 def test_the_old_program_goes_behind_a_snapshot_that_the_new_one_has_left(start, monkeypatch, caplog):
     one, two, three = start(Shouting, "n1"), start(Seats, "n2"), start(Seats, "n3")
     assert one.state() == two.state() == three.state() == {}
@@ -40,7 +39,6 @@ def test_the_old_program_goes_behind_a_snapshot_that_the_new_one_has_left(start,
     one.sell("2B", "third")
 
 
-@pytest.mark.full
 def test_a_replica_refuses_no_matter_how_often_it_starts_over(start):
     two, three = start(Seats, "n2"), start(Seats, "n3")
     with start(Seats, "n1") as one:
@@ -51,7 +49,6 @@ def test_a_replica_refuses_no_matter_how_often_it_starts_over(start):
         start(Shouting, "n1").state()
 
 
-@pytest.mark.full
 def test_replicas_that_stop_together_right_after_a_call_can_change_their_program(start):
     replicas = [start(Seats, name) for name in NAMES]
     assert [each.state() for each in replicas] == [{}] * 3
@@ -82,7 +79,6 @@ class Dearer(Till):
     PRICE = 1_000_000
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("together", [1, 3])
 def test_a_stop_under_load_leaves_no_acknowledged_command_to_the_next_program(start, together):
     """The replica that was stopped last stays away, so no witness could make up for such a command."""

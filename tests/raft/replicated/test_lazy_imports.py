@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.harness.waiting import WAIT_SECONDS
 
 SHOP = """
@@ -21,7 +19,6 @@ print(sorted({"Booking", "Order", "Heavy"} & Calls(Shop).values.by_name.keys()),
 """
 
 
-@pytest.mark.full
 def test_imports_without_the_word_lazy_are_resolved_and_no_others(tmp_path):
     for module, name in ("model", "Order"), ("optional", "Heavy"):
         (tmp_path / f"{module}.py").write_text(f"import enum\nclass {name}(enum.Enum):\n    ONE = 1\n")

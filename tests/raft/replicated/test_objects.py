@@ -120,7 +120,7 @@ def start(name, network, **options):
     )
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_threads_and_tasks_call_at_all_replicas():
     async def main():
         network = MemoryNetwork()
@@ -184,7 +184,7 @@ def test_a_caller_cannot_reach_the_state():
     assert list(inspect.signature(stock.add).parameters) == ["key", "number"]
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_errors_reach_the_caller_and_leave_the_replicas_equal():
     with Rehearsal(Odd, seed=1) as world:
         stock = world.at("n3")
@@ -226,7 +226,7 @@ def test_a_coroutine_is_no_command():
 
 
 @pytest.mark.parametrize(
-    "method", ["draw", "take_any", pytest.param("shard", marks=pytest.mark.full), "peek"]
+    "method", ["draw", "take_any", pytest.param("shard", marks=pytest.mark.nightly), "peek"]
 )
 def test_a_rehearsal_names_the_method_that_is_not_deterministic(method):
     with (
@@ -246,7 +246,7 @@ def test_a_rehearsal_says_when_it_cannot_try_hash_seeds():
         Rehearsal(Local, seed=1).check()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_fingerprints_fence_the_replica_that_differs(is_busy):
     world = Production(Odd)
@@ -274,7 +274,7 @@ def test_a_restored_replica_stays_equal_with_a_stored_constant_or_a_frozen_class
     assert vars(world.machines["n3"].state) == vars(world.machines["n1"].state)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_rehearsal_finds_a_first_state_that_depends_on_the_hash_seed(monkeypatch):
     monkeypatch.setenv("FORCE_COLOR", "1")  # as many CI systems do, and Python then colours its tracebacks
     with pytest.raises(NotDeterministic, match=r"__init__.*self\.free"):

@@ -35,7 +35,7 @@ def start(tmp_path):
         yield start
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_all_names_are_there_and_load_zeromq_only_when_used():
     assert all(hasattr(raft, name) for name in raft.__all__)
     code = "import raft, sys; assert 'zmq' not in sys.modules"
@@ -47,7 +47,7 @@ def test_a_wrong_name_is_a_value_error():
         replicate(Stock(), "n4", members={"n1": "127.0.0.1:1"}, storage=MemoryStorage())
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_waiter_is_woken_by_the_change_itself(start, monkeypatch):
     monkeypatch.setattr(bound, "LOOK_SECONDS", 1000)
     one, two = start("n1", "n2"), start("n2", "n1")
@@ -82,7 +82,7 @@ def test_each_way_has_its_own_error_without_a_majority():
     assert not hasattr(stock.add, "local") and not hasattr(stock.add, "wait")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_members_are_added_renewed_and_removed_by_plain_calls(start, tmp_path, caplog):
     one, two, three = (start(name, "n1", "n2", "n3") for name in ("n1", "n2", "n3"))
     assert [each.add("tea") for each in (one, two, three)] == [1, 2, 3]
@@ -100,7 +100,7 @@ def test_members_are_added_renewed_and_removed_by_plain_calls(start, tmp_path, c
     assert one.replica.read_status()["node"] == "n1"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_rehearsal_takes_changed_commands_after_a_stop_of_all():
     with Rehearsal(Seats, seed=1) as world:
         for number, program in enumerate((Shouting, Seats, Lenient)):

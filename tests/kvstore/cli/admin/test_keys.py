@@ -156,7 +156,6 @@ def test_endpoints_that_a_user_names_come_before_those_of_the_key_file() -> None
         assert pretended.opened_with is not None and pretended.opened_with[0] == (expected,)
 
 
-@pytest.mark.full
 def test_a_command_that_is_started_is_told_where_the_key_file_is(directory: Path) -> None:
     run("keys", "new")
     pretended = fake_clients.FakeCluster()

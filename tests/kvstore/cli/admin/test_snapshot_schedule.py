@@ -53,7 +53,6 @@ def test_names_sort_by_time_and_each_file_can_be_restored(tmp_path: Path) -> Non
     assert {path.name for path in tmp_path.iterdir()} == {*(file.name for file in files), LAST_GOOD_NAME}
 
 
-@pytest.mark.full
 def test_the_newest_and_the_last_of_each_day_and_week_are_kept(tmp_path: Path) -> None:
     """After two weeks with one each six hours, from Thursday 04:45 on."""
     with SnapshotFolder(tmp_path, Rotation(2, 3, 2)) as folder:
@@ -171,7 +170,6 @@ def test_one_snapshot_is_saved_and_told(tmp_path: Path) -> None:
     assert result.stdout == f"saved 5 keys at revision 6 to {file}\n"
 
 
-@pytest.mark.full
 def test_a_failure_of_a_single_one_is_the_exit_code(tmp_path: Path) -> None:
     source = Source()
     source.nodes.fault = lambda *_: Unreachable(("tcp://a:1",))

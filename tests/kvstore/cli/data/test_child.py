@@ -25,7 +25,6 @@ mark.write_text("drained")
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("where", ["inside", "outside"])
 def test_a_server_behind_a_script_gets_its_grace(tmp_path, monkeypatch, where):
     monkeypatch.setattr(signal, "signal", lambda *_: None)

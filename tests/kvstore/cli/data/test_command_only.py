@@ -11,8 +11,6 @@ from tests.harness.waiting import wait_for
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, is_running, line_of, started
 from tests.kvstore.client.fake_server import FakeCluster
 
-pytestmark = pytest.mark.full
-
 # After each signal, it says whether its child has got that, too. It ends after SIGTERM, and leaves the child.
 WORKER = """
 import os, signal

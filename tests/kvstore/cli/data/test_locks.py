@@ -91,7 +91,7 @@ def test_only_a_waiter_reports_an_outage_and_only_a_long_one(seconds, told, monk
 # ---------------------------------------------------------------- with a command
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_command_runs_with_the_lock_and_its_exit_code_is_the_result(
     cluster: FakeCluster, client: Client
 ) -> None:
@@ -109,7 +109,7 @@ def test_a_command_runs_with_the_lock_and_its_exit_code_is_the_result(
     assert queued(client) == [] == client.leases().ids
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_command_runs_although_warnings_are_errors(cluster: FakeCluster, monkeypatch) -> None:
     """A fork beside threads raises its warning in the parent."""
     monkeypatch.setenv("PYTHONWARNINGS", "error")
@@ -117,7 +117,7 @@ def test_a_command_runs_although_warnings_are_errors(cluster: FakeCluster, monke
         assert ended(process, 7) == ""
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_of_several_commands_one_runs_at_a_time(cluster: FakeCluster, tmp_path: Path) -> None:
     script = f"mkdir {tmp_path}/busy && sleep 0.05 && rmdir {tmp_path}/busy"
     words = ("lock", "/lock", "--", "sh", "-c", script)
@@ -130,7 +130,7 @@ def test_of_several_commands_one_runs_at_a_time(cluster: FakeCluster, tmp_path: 
             assert ended(process, 0) == ""
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_is_the_commands_and_the_lock_is_free_when_that_has_ended(
     cluster: FakeCluster, client: Client, number: signal.Signals, sighup: None
@@ -162,7 +162,7 @@ sys.exit(run(sys.argv[2:]))
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("when", ["early", "by another thread"])
 def test_a_signal_reaches_the_command_though_nobody_waited_for_it(cluster: FakeCluster, when: str) -> None:
     """It comes right before the command begins, or to a thread whose calls it does not interrupt."""
@@ -171,7 +171,7 @@ def test_a_signal_reaches_the_command_though_nobody_waited_for_it(cluster: FakeC
     assert done.returncode == 128 + signal.SIGTERM
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_command_that_goes_on_after_a_signal_keeps_the_lock(cluster: FakeCluster, client: Client) -> None:
     script = "times=$(seq 600); trap 'echo heard' TERM; echo ready; for each in $times; do sleep 0.05; done"
     with started(cluster.endpoints, "lock", "/lock", "--", "sh", "-c", script) as process:
@@ -182,7 +182,7 @@ def test_a_command_that_goes_on_after_a_signal_keeps_the_lock(cluster: FakeClust
         assert len(queued(client)) == 1
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("how", ["revoked", "deleted"])
 def test_a_lock_that_is_taken_away_ends_the_command_and_all_that_it_started(
     cluster: FakeCluster, client: Client, how: str
@@ -201,7 +201,7 @@ def test_a_lock_that_is_taken_away_ends_the_command_and_all_that_it_started(
         wait_for(lambda: not client.leases().ids)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_command_ends_though_the_cluster_is_away(cluster: FakeCluster) -> None:
     """Nobody waits for the cluster, whatever the timeout of a request."""
     words = ("--timeout", "3600", "lock", "/lock", "--ttl", "2", "--", "sh", "-c", STUBBORN)
@@ -321,7 +321,7 @@ def runaways(cluster, seconds, *words):
                 os.kill(each, signal.SIGKILL)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
 @pytest.mark.parametrize("how", ["revoked", signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("words", [("lock", "/lock"), ("cron", "/job", "@every 1s")], ids=["lock", "cron"])
@@ -337,7 +337,7 @@ def test_descendants_in_groups_and_sessions_of_their_own_end_with_the_claim(clus
         wait_for(lambda: not any(map(is_running, running)))
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_what_a_command_leaves_behind_when_it_ends_by_itself_stays(cluster):
     with runaways(cluster, "0", "lock", "/lock") as (process, running):
         assert process.wait(WAIT_SECONDS) == 0 and all(map(is_running, running))
@@ -352,7 +352,7 @@ sys.exit(run(sys.argv[1:]))
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
 @pytest.mark.parametrize("words", [("lock", "/lock"), ("cron", "/job", "@every 1s"), ("run", "/config")])
 def test_the_first_process_of_a_container_collects_orphans_and_passes_signals_on(cluster, words):
@@ -373,7 +373,7 @@ def test_the_first_process_of_a_container_collects_orphans_and_passes_signals_on
         assert process.returncode == 128 + signal.SIGTERM
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_cron_ends_a_run_at_its_limit_and_says_that_it_ignores_the_zone_of_its_environment(
     cluster, monkeypatch
 ):
@@ -388,7 +388,7 @@ def test_cron_ends_a_run_at_its_limit_and_says_that_it_ignores_the_zone_of_its_e
     assert "has failed: it was ended at its limit of 0.5 s" in said and "give --zone Europe/Berlin" in said
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
 def test_a_command_ends_though_its_holder_is_stopped_or_killed(
     cluster: FakeCluster, number: signal.Signals
@@ -402,7 +402,7 @@ def test_a_command_ends_though_its_holder_is_stopped_or_killed(
             ended(process, exit_codes.LOCK_LOST)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None:
     with started(cluster.endpoints, "lock", "/lock", "--ttl", "2", "--", "sh", "-c", STUBBORN) as process:
         running = [int(word) for word in line_of(process).split()]
@@ -411,7 +411,7 @@ def test_a_command_ends_though_its_guard_is_killed(cluster: FakeCluster) -> None
         wait_for(lambda: not any(is_running(each) for each in running))
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.linux
 @pytest.mark.parametrize("victim", ["holder", "guard"])
 def test_a_command_that_has_left_its_group_ends_all_the_same(cluster: FakeCluster, victim: str) -> None:
@@ -427,7 +427,7 @@ def test_a_command_that_has_left_its_group_ends_all_the_same(cluster: FakeCluste
                 os.killpg(running[0], signal.SIGKILL)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.linux
 @pytest.mark.parametrize(
     "words", [("lock", "/lock"), ("elect", "/lock", "me"), ("cron", "/job", "@every 1s")]
@@ -450,7 +450,7 @@ wait
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_revoked", [False, True])
 def test_after_sigterm_a_scripts_server_may_finish_while_the_lock_is_held(
     cluster, client, tmp_path, is_revoked
@@ -489,7 +489,7 @@ sys.exit(run(sys.argv[2:]))
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("seconds", ["0", "1"])
 def test_a_command_does_not_begin_once_its_lock_is_lost(cluster: FakeCluster, seconds: str) -> None:
     """Neither while the guard ends, nor when it has ended."""
@@ -501,7 +501,7 @@ def test_a_command_does_not_begin_once_its_lock_is_lost(cluster: FakeCluster, se
     assert (done.returncode, done.stdout) == (exit_codes.LOCK_LOST, ""), done.stderr
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_there", [False, True])
 def test_a_command_that_cannot_be_started_leaves_no_lock(
     cluster: FakeCluster, client: Client, tmp_path: Path, is_there: bool
@@ -519,7 +519,7 @@ def at_a_terminal(cluster: FakeCluster, *command: str, under: tuple[str, ...] = 
     return started_at_a_terminal(cluster.endpoints, "lock", "/lock", "--", *command, under=under)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(("keys", "shown", "code"), [(b"a word\n", b"read a word", 3), (b"\x03", b"^C", 130)])
 def test_a_command_can_read_from_the_terminal(
     cluster: FakeCluster, client: Client, keys: bytes, shown: bytes, code: int
@@ -533,7 +533,7 @@ def test_a_command_can_read_from_the_terminal(
     assert queued(client) == []
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_script_has_its_terminal_again_after_a_shell_was_ended(
     cluster: FakeCluster, client: Client
 ) -> None:
@@ -548,7 +548,7 @@ def test_a_script_has_its_terminal_again_after_a_shell_was_ended(
         assert b"code 16" in told and b"read a word" in told
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_command_under_two_locks_can_read_from_the_terminal(cluster: FakeCluster) -> None:
     inner = (sys.executable, "-m", "kvstore.cli", "lock", "/inner", "--")
     with at_a_terminal(cluster, *inner, "sh", "-c", 'read -r word; echo "read $word"; exit 3') as process:
@@ -557,7 +557,7 @@ def test_a_command_under_two_locks_can_read_from_the_terminal(cluster: FakeClust
         assert b"read a word" in told and process.returncode == 3
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_stopped_group_does_not_save_the_rest_of_a_command(cluster: FakeCluster, client: Client) -> None:
     script = """
 import os, signal, subprocess
@@ -572,7 +572,7 @@ os.killpg(0, signal.SIGSTOP)
         assert not is_running(outside)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_who_waits_at_a_terminal_is_told_for_whom(cluster: FakeCluster, client: Client) -> None:
     with client.lock("/lock") as lock, at_a_terminal(cluster, "true") as process:
         assert process.stdout is not None
@@ -586,7 +586,7 @@ def test_who_waits_at_a_terminal_is_told_for_whom(cluster: FakeCluster, client: 
 # ---------------------------------------------------------------- without
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_without_a_command_it_holds_until_it_is_ended(cluster: FakeCluster, client: Client) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         with started(cluster.endpoints, "lock", "/lock") as process:
@@ -598,7 +598,7 @@ def test_without_a_command_it_holds_until_it_is_ended(cluster: FakeCluster, clie
         assert queued(client) == [] == client.leases().ids
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_without_a_command_it_ends_when_the_lock_is_lost(cluster: FakeCluster, client: Client) -> None:
     with started(cluster.endpoints, "-w", "json", "lock", "/lock") as process:
         shown = json.loads(line_of(process))
@@ -607,7 +607,7 @@ def test_without_a_command_it_ends_when_the_lock_is_lost(cluster: FakeCluster, c
         assert ended(process, exit_codes.LOCK_LOST).startswith("assent: /lock was lost: ")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_who_waits_in_vain_hears_who_holds_it(cluster: FakeCluster, client: Client) -> None:
     with started(cluster.endpoints, "lock", "/lock") as holder:
         _, token = line_of(holder).split("\t")
@@ -618,7 +618,7 @@ def test_who_waits_in_vain_hears_who_holds_it(cluster: FakeCluster, client: Clie
         assert len(queued(client)) == 1
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_who_is_ended_while_it_waits_leaves_its_place(cluster: FakeCluster, client: Client) -> None:
     """One that is ended while it still joins may leave its key to its lease, as the manual says."""
     seen = cluster.nodes["n1"].seen
@@ -636,7 +636,6 @@ def test_who_is_ended_while_it_waits_leaves_its_place(cluster: FakeCluster, clie
 # ---------------------------------------------------------------- elections
 
 
-@pytest.mark.full
 def test_an_election_as_others_see_it(cluster: FakeCluster, client: Client) -> None:
     with (
         started(cluster.endpoints, "elect", "--observe", "/chief") as simple,

@@ -61,7 +61,6 @@ def test_an_empty_log_points_to_a_deleted_key(cluster):
     assert "slash" not in run(cluster, "log --prefix /").stderr
 
 
-@pytest.mark.full
 def test_only_a_user_that_may_read_all_keys_asks_for_their_number(tmp_path):
     with (
         KeyedCluster(tmp_path / "cluster", 1) as cluster,

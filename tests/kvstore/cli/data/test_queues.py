@@ -62,7 +62,7 @@ def test_queues_are_listed_in_each_form_and_a_cut_list_fails(client, ids, monkey
     assert "give a longer PATH" in run(expect=10).output
 
 
-def test_a_list_that_is_narrowed_to_the_paths_says_so(tmp_path, processes):
+def test_a_list_that_is_narrowed_to_the_paths_says_so(tmp_path):
     with (
         KeyedCluster(tmp_path, 1) as cluster,
         Client(cluster.endpoints, keys=cluster.client_keys(), timeout_seconds=30) as root,

@@ -27,7 +27,7 @@ WAIT_SECONDS = 30
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[ProcessCluster]:
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     with ProcessCluster(tmp_path_factory.mktemp("run"), size=1) as cluster:
         yield cluster
 
@@ -79,7 +79,6 @@ def test_a_blank_value_sets_no_variable_and_is_named_once(capsys: pytest.Capture
     assert settings(values, "DB_PASSWORD").read()[1][b"DB_PASSWORD"] == b"null"
 
 
-@pytest.mark.full
 def test_a_command_keeps_its_path_unless_a_key_may_set_it(nodes: ProcessCluster) -> None:
     with Client(nodes.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         client.put("/own/path", "/uploads")

@@ -9,8 +9,6 @@ import pytest
 from tests.kvstore.cli.started_commands import WAIT_SECONDS, started_at_a_terminal, typed
 from tests.kvstore.client.fake_server import FakeCluster
 
-pytestmark = pytest.mark.full
-
 PROMPT = ("sh", "-c", 'read -r word; echo "read $word"; exit 3')
 SCRIPT = ("sh", "-c", '"$@"; echo "code $?"; read -r word; echo "then $word"', "sh")
 

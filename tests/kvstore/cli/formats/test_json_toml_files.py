@@ -29,7 +29,7 @@ TREES = st.dictionaries(
 )
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @settings(max_examples=300, deadline=None)
 @given(TREES)
 def test_any_tree_without_null_survives_toml(tree: Tree) -> None:
@@ -38,14 +38,14 @@ def test_any_tree_without_null_survives_toml(tree: Tree) -> None:
     assert tomllib.loads(text) == tree
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @settings(max_examples=200, deadline=None)
 @given(TREES)
 def test_any_tree_survives_json(tree: Tree) -> None:
     assert json_toml.parse(json_toml.dump(tree, "json").decode(), "json") == tree
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @settings(max_examples=200, deadline=None)
 @given(TREES, st.sampled_from(("json", "toml")))
 def test_file_to_keys_to_file(tree: Tree, format_name: str) -> None:

@@ -59,7 +59,6 @@ def check_readers(table, folder):
     return written
 
 
-@pytest.mark.full
 @settings(max_examples=60, deadline=None)
 @given(st.lists(VALUES, min_size=10, max_size=20))
 @example(["x[$(touch ran)]", "it's $5", "pa'$$word", "a\\b$1", "it's $[V0]", "${HOME}", "a'\\", "it's"])

@@ -267,7 +267,6 @@ TREES = st.dictionaries(
 )
 
 
-@pytest.mark.full
 @settings(max_examples=150, deadline=None)
 @example({"": '"0"'}, "/")
 @given(TREES, st.sampled_from(["/", "/app/config"]))

@@ -60,7 +60,7 @@ class Desk:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory, processes):
+def node(tmp_path_factory):
     with (
         ProcessCluster(tmp_path_factory.mktemp("history"), size=1) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS, name="billing.py") as client,
@@ -79,7 +79,7 @@ def desk(node, tmp_path, monkeypatch) -> Desk:
 # ---- looking
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_log_tells_who_did_what_and_why(desk):
     first = desk.put("a", "30")
     desk("put ~/a 90 -m slow")
@@ -106,6 +106,7 @@ def test_the_log_tells_who_did_what_and_why(desk):
     assert "complete only after" in desk("log /elsewhere").stderr
 
 
+@pytest.mark.nightly
 def test_the_log_names_its_filters_and_advises_to_keep_only_a_path_that_is_not_kept(desk):
     revision = desk.put("a", "1")
     desk.forget()
@@ -117,6 +118,7 @@ def test_the_log_names_its_filters_and_advises_to_keep_only_a_path_that_is_not_k
     assert "complete only after" in said and "history keep" not in said
 
 
+@pytest.mark.nightly
 def test_stored_text_names_and_messages_stay_text(desk):
     with Client(desk.endpoint, timeout_seconds=WAIT_SECONDS, name=TRICKS) as client:
         revision = client.put(f"{desk.path}/{TRICKS}", TRICKS, message=TRICKS).revision
@@ -131,6 +133,7 @@ def test_stored_text_names_and_messages_stay_text(desk):
         assert "\n/forged" not in shown
 
 
+@pytest.mark.nightly
 def test_a_difference_shows_the_changed_lines_of_a_text_and_the_size_of_a_binary_value(desk):
     text = "".join(f"line {number}\n" for number in range(50))
     desk.put("text", text)
@@ -162,6 +165,7 @@ READS = [
 ]
 
 
+@pytest.mark.nightly
 def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
     second = desk.put("c/d", "2") + 1
     desk.put("b", "3")
@@ -187,6 +191,7 @@ def test_reads_of_a_kept_past_equal_the_reads_at_that_time(desk):
     desk(f"ls ~ --rev {revision}", expect=exit_codes.COMPACTED)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("read", ["get ~/a", "get --prefix ~/", "ls ~", "tree ~", "export ~"])
 @pytest.mark.parametrize("is_kept", [False, True])
 def test_a_read_of_a_compacted_past_names_the_oldest_revision_that_it_can_read(desk, read, is_kept):
@@ -205,6 +210,7 @@ def test_a_read_of_a_compacted_past_names_the_oldest_revision_that_it_can_read(d
     assert "the newest is" in desk(f"{read} --rev 99999999", expect=exit_codes.REFUSED).stderr
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("typed", "said"),
     [
@@ -226,6 +232,7 @@ def test_wrong_usage_says_what_to_do(desk, typed, said):
 # ---- taking back
 
 
+@pytest.mark.nightly
 def test_an_undo_needs_consent_names_what_it_leaves_and_can_be_undone(desk):
     desk.put("a", "secret")
     desk.put("b", "2")
@@ -263,13 +270,13 @@ def on_terminal(desk, typed, answer):
     return ended.returncode, ended.stderr.decode()
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(("answer", "code", "values"), [("y", 0, {}), ("", exit_codes.GENERAL, {"a": b"1"})])
 def test_on_a_terminal_the_answer_decides(desk, answer, code, values):
     assert (on_terminal(desk, f"undo {desk.put('a', '1')}", answer)[0], desk.values) == (code, values)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("typed", "how_much"),
     [
@@ -291,6 +298,7 @@ def test_on_a_terminal_nothing_is_discarded_before_its_amount_is_shown_and_agree
     assert on_terminal(desk, typed, "y")[0] == 0 and known() != before
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("slip", ["history keep ~ 30d --bytes 1", "history keep ~ 1s", "history release ~"])
 def test_without_a_terminal_a_slip_is_pending_and_the_named_command_takes_it_back(desk, slip):
     def kept():
@@ -307,7 +315,7 @@ def test_without_a_terminal_a_slip_is_pending_and_the_named_command_takes_it_bac
     assert kept() is None or (kept() != before and not kept()["pending"])
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_purge_that_leaves_values_below_its_name_fails_and_a_recursive_one_takes_them(desk):
     desk.put("db/password", "hunter2")
     desk.put("db-x", "neighbour")
@@ -324,6 +332,7 @@ def test_a_purge_that_leaves_values_below_its_name_fails_and_a_recursive_one_tak
     assert "no earlier value" in desk("history purge ~/db").stderr
 
 
+@pytest.mark.nightly
 def test_a_key_that_changes_while_the_question_is_open_stays_and_is_named(desk, monkeypatch):
     start = desk.put("a", "1")
     desk.put("a", "2")
@@ -365,6 +374,7 @@ def interrupted(desk, monkeypatch, typed):
     return typed, wanted, file
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "typed", ["undo {deleted} -y", "revert ~ --to {before} -y", "revert ~ --to {time} -y"]
 )
@@ -375,6 +385,7 @@ def test_an_interrupted_repair_is_finished_from_its_file_when_its_history_is_gon
     assert desk.values == wanted and not file.exists()
 
 
+@pytest.mark.nightly
 def test_a_saved_plan_overwrites_no_later_change_and_stays_for_that_key(desk, monkeypatch):
     typed, wanted, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
     desk.put("f", "later")
@@ -384,6 +395,7 @@ def test_a_saved_plan_overwrites_no_later_change_and_stays_for_that_key(desk, mo
     assert desk.values == wanted and not file.exists()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("typed", ["undo {deleted} -y", "revert ~ --to {before} -y"])
 def test_a_repeated_repair_writes_no_piece_again(desk, monkeypatch, typed):
     typed, wanted, _ = interrupted(desk, monkeypatch, typed)
@@ -393,6 +405,7 @@ def test_a_repeated_repair_writes_no_piece_again(desk, monkeypatch, typed):
     assert desk.values.keys() == wanted.keys() - {"a"}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_notes", [True, False])
 def test_a_resumed_revert_names_newer_keys_outside_its_plan(desk, monkeypatch, has_notes):
     typed, wanted, _ = interrupted(desk, monkeypatch, "revert ~ --to {before} -y")
@@ -403,6 +416,7 @@ def test_a_resumed_revert_names_newer_keys_outside_its_plan(desk, monkeypatch, h
     assert desk.values == wanted | {"new": b"1"}
 
 
+@pytest.mark.nightly
 def test_a_repeated_revert_from_an_archive_keeps_its_moment(desk, monkeypatch, tmp_path):
     def store_in(source, when, *_):
         asked.append(when)
@@ -416,6 +430,7 @@ def test_a_repeated_revert_from_an_archive_keeps_its_moment(desk, monkeypatch, t
     assert isinstance(asked[0], datetime) and asked[1:] == [77] and len(desk.values) == 6
 
 
+@pytest.mark.nightly
 def test_the_log_and_the_plan_show_the_pieces_of_a_change(desk, monkeypatch):
     monkeypatch.setattr(plans, "KEYS_AT_ONCE", 1)
     before = desk.put("a", "1") - 1
@@ -428,6 +443,7 @@ def test_the_log_and_the_plan_show_the_pieces_of_a_change(desk, monkeypatch):
     assert desk.values == {"a": b"1", "b": b"2"}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "typed", ["log {}", "diff {} --from {}", "revert {} --to {} -y", "tree {} --rev {}", "export {} --rev {}"]
 )
@@ -438,6 +454,7 @@ def test_deleted_keys_without_a_first_slash_make_a_path_ambiguous(desk, typed):
     assert "without a slash" in desk(typed.format("bare", before), expect=code).stderr
 
 
+@pytest.mark.nightly
 def test_the_same_words_for_a_time_mean_the_same_moment_only_for_a_while(desk, monkeypatch):
     _, wanted, file = interrupted(desk, monkeypatch, "revert ~ --to {time} -y")
     file.write_bytes(saved_plans.encode(saved_plans.decode(file.read_bytes())._replace(typed="now")))
@@ -448,6 +465,7 @@ def test_the_same_words_for_a_time_mean_the_same_moment_only_for_a_while(desk, m
     assert desk.values == wanted
 
 
+@pytest.mark.nightly
 def test_a_revert_that_has_reached_its_end_keeps_no_moment(desk, monkeypatch):
     _, _, file = interrupted(desk, monkeypatch, "revert ~ --to {time} -y")
     file.write_bytes(saved_plans.encode(saved_plans.decode(file.read_bytes())._replace(typed="now")))
@@ -457,11 +475,13 @@ def test_a_revert_that_has_reached_its_end_keeps_no_moment(desk, monkeypatch):
     assert file.exists() and "This finishes" not in desk("revert ~ --to now --dry-run").stderr
 
 
+@pytest.mark.nightly
 def test_an_unmarked_piece_fails_a_strict_undo(desk):
     last = [desk.client.put(f"{desk.path}/{name}", "1", message="x" * 220) for name in "ab"][-1].revision
     assert "one piece" in desk(f"undo {last} -y --strict", expect=exit_codes.REFUSED).stderr
 
 
+@pytest.mark.nightly
 def test_a_plan_says_where_a_lease_goes_or_comes_and_fails_if_it_has_ended(desk):
     before, lease = desk.put("ban", "eve"), desk.client.grant_lease(600)
     desk.client.put(f"{desk.path}/ban", "eve", lease=lease)
@@ -472,6 +492,7 @@ def test_a_plan_says_where_a_lease_goes_or_comes_and_fails_if_it_has_ended(desk)
     assert "--ttl" in desk(f"undo {before + 2} -y", expect=exit_codes.REFUSED).stderr
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("now", ["1", '{"a": 1}'])
 def test_an_import_names_the_items_that_it_deletes_and_those_of_a_former_list(desk, now):
     typed = "import - --format json --prefix ~"
@@ -482,6 +503,7 @@ def test_an_import_names_the_items_that_it_deletes_and_those_of_a_former_list(de
         assert re.findall(r"/l/(\S+) stays", said) == ["0/a", "1"]
 
 
+@pytest.mark.nightly
 def test_one_undo_takes_back_a_large_import_with_a_long_message(desk, monkeypatch):
     monkeypatch.setattr(writing, "_MAX_OPERATIONS", 1)
     desk.put("a", "1")
@@ -492,6 +514,7 @@ def test_one_undo_takes_back_a_large_import_with_a_long_message(desk, monkeypatc
     assert desk.values == {"a": b"1"}
 
 
+@pytest.mark.nightly
 def test_a_plan_that_a_quota_would_refuse_says_so_before_anybody_agrees(desk):
     desk.put("a", "1")
     desk.put("b", "2")
@@ -501,7 +524,7 @@ def test_a_plan_that_a_quota_would_refuse_says_so_before_anybody_agrees(desk):
     assert "--keys 1" in desk("quota set ~ --bytes 2000").stderr
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_path_is_reverted_to_a_backup_and_its_neighbours_stay(desk, tmp_path):
     large = {f"large{number}": bytes([number]) * 900_000 for number in range(6)}  # more than a page
     for name, value in (large | {"z": b"1"}).items():
@@ -518,7 +541,7 @@ def test_a_path_is_reverted_to_a_backup_and_its_neighbours_stay(desk, tmp_path):
     desk("revert --to 1 --yes", "", expect=exit_codes.BAD_KEY)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_purged_value_is_not_read_exported_or_brought_back(desk):
     desk.put("a", "1")
     revision = desk.put("oops", "hunter2")
@@ -538,6 +561,7 @@ def test_a_purged_value_is_not_read_exported_or_brought_back(desk):
     assert desk.values == {"a": b"1"}
 
 
+@pytest.mark.nightly
 def test_kept_paths_are_listed_with_their_bounds(desk):
     [kept] = desk.json("history keep ~ 2w --bytes 1MiB")
     assert (kept["seconds"], kept["max_bytes"]) == (14 * 86_400, 1 << 20) and kept in desk.json(
@@ -550,6 +574,7 @@ def test_kept_paths_are_listed_with_their_bounds(desk):
 # ---- files
 
 
+@pytest.mark.nightly
 def test_the_json_of_get_is_imported_as_it_was_except_for_keys_of_leases(desk):
     values = {"a": b"\xff\x00", "b/c": b"two\nlines", "empty": b""}
     for name, value in values.items():
@@ -564,6 +589,7 @@ def test_the_json_of_get_is_imported_as_it_was_except_for_keys_of_leases(desk):
     assert desk.values[f"copy{desk.path}/a"] == values["a"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "read", ["get --prefix ~/ --limit 1", "get --prefix ~/ --keys-only", "ls ~", "tree ~"]
 )
@@ -575,6 +601,7 @@ def test_json_that_lacks_keys_or_values_is_not_imported(desk, read):
     assert desk.values == {"a": b"1", "b": b"2"}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("words", "kinds"),
     [
@@ -610,6 +637,7 @@ def test_a_dump_of_the_log_names_the_fields_of_history(body, shown):
     assert wal._cells(wal._command(body, False))[-1].endswith(shown)
 
 
+@pytest.mark.nightly
 def test_a_saved_plan_survives_a_loss_of_power(desk, monkeypatch):
     file_calls = FileCalls(monkeypatch)
     _, _, file = interrupted(desk, monkeypatch, "undo {deleted} -y")
@@ -619,6 +647,7 @@ def test_a_saved_plan_survives_a_loss_of_power(desk, monkeypatch):
 # ---- exit codes, and the state of jobs in an import
 
 
+@pytest.mark.nightly
 def test_an_undo_fails_if_it_leaves_out_a_setting_but_not_for_a_lease(desk):
     desk.put("a", "1")
     desk.put("alive", "1", ttl_seconds=60)
@@ -630,6 +659,7 @@ def test_an_undo_fails_if_it_leaves_out_a_setting_but_not_for_a_lease(desk):
     assert desk.values["a"] == b"2"
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("option", ["", "--replace", "--if-absent"])
 def test_an_import_of_an_export_repeats_no_job_and_no_number(desk, option):
     mails, numbers = Queue(desk.client, f"{desk.path}/mails"), Counter(desk.client, f"{desk.path}/numbers")
@@ -653,6 +683,7 @@ def test_an_import_of_an_export_repeats_no_job_and_no_number(desk, option):
     assert (mails.length(), numbers.value()) == (1, 2 if option == "--if-absent" else 1)
 
 
+@pytest.mark.nightly
 def test_a_counter_that_an_undo_has_brought_back_is_still_one(desk):
     numbers = Counter(desk.client, f"{desk.path}/numbers")
     numbers.add(3)
@@ -664,6 +695,7 @@ def test_a_counter_that_an_undo_has_brought_back_is_still_one(desk):
     assert numbers.add() == 4
 
 
+@pytest.mark.nightly
 def test_a_replacing_import_deletes_no_job_and_no_counter_unasked(desk):
     Queue(desk.client, f"{desk.path}/mails").put("pay Ann")
     Counter(desk.client, f"{desk.path}/numbers").add()
@@ -673,12 +705,14 @@ def test_a_replacing_import_deletes_no_job_and_no_counter_unasked(desk):
     assert desk.values == before | {"a": b"1"}
 
 
+@pytest.mark.nightly
 def test_jobs_move_to_an_empty_path_unasked(desk):
     Queue(desk.client, f"{desk.path}/old/mails").put("pay Ann")
     desk("import - --format json --prefix ~/new", data=desk("export ~/old").stdout)
     assert Queue(desk.client, f"{desk.path}/new/mails").length() == 1
 
 
+@pytest.mark.nightly
 def test_a_dump_brings_jobs_back_only_to_a_queue_without_keys(desk):
     mails = Queue(desk.client, f"{desk.path}/mails")
     mails.put("pay Ann")
@@ -691,6 +725,7 @@ def test_a_dump_brings_jobs_back_only_to_a_queue_without_keys(desk):
     assert mails.length() == 1
 
 
+@pytest.mark.nightly
 def test_an_undo_does_not_miss_a_key_that_the_change_put_with_the_same_value(desk):
     for text in "{a: 1, b: 1}", "{a: 2, b: 1}":
         desk("import - --format yaml --prefix ~", data=text)

@@ -29,7 +29,6 @@ def connect(port: int) -> socket.socket:
             time.sleep(0.05)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("command", ["etcd", "http"])
 def test_a_client_is_answered_beside_a_crowd_above_the_soft_limit_of_open_files(command: str) -> None:
     [port] = free_ports(1)

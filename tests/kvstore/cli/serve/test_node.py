@@ -19,8 +19,6 @@ from kvstore.testing.ports import free_ports
 from tests.actors.name_server import name_server
 from tests.kvstore.cli.node_process import WAIT_SECONDS, Node
 
-pytestmark = pytest.mark.full
-
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:

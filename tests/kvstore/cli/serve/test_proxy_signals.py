@@ -23,7 +23,6 @@ def read_until(process: subprocess.Popen[str], text: str) -> None:
     raise AssertionError(f"it ended and never said {text!r}: {said}")
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("words", [["etcd"], ["etcd", "--processes=2"], ["http"]], ids=" ".join)
 def test_a_signal_for_other_purposes_is_logged_and_the_program_runs_on(words: list[str]) -> None:
     [port] = free_ports(1)
@@ -40,7 +39,6 @@ def test_a_signal_for_other_purposes_is_logged_and_the_program_runs_on(words: li
             assert "stopped" in said
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("command", ["etcd", "http"])
 def test_a_program_that_waits_for_its_own_name_ends_cleanly(command: str) -> None:
     unknown = 64 * "a" + ".test"  # too long for a name, so no name server is asked

@@ -25,8 +25,6 @@ from tests.kvstore.backup.damaged import (
 )
 from tests.kvstore.cli.node_process import WAIT_SECONDS, Node
 
-pytestmark = pytest.mark.full
-
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:

@@ -99,7 +99,7 @@ def page_at(url: str) -> bytes:
             time.sleep(0.05)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal) -> None:
     port = free_port_for(3)
     for name in ("click", "secrets"):  # no node, proxy or web server may run these
@@ -142,7 +142,7 @@ def test_a_cluster_serves_survives_a_kill_and_keeps_its_data(terminal: Terminal)
     assert found is not None and found.value == b"hello again"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_cluster_is_announced_only_when_its_slowest_node_counts(terminal: Terminal) -> None:
     port = stopped_cluster(terminal).first_port
     process = terminal.start("up")
@@ -160,7 +160,7 @@ def test_a_cluster_is_announced_only_when_its_slowest_node_counts(terminal: Term
         assert [each and each.is_counted for each in client.status_all().values()] == [True] * 3
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_node_whose_directory_is_deleted_while_it_runs_is_rebuilt(terminal: Terminal) -> None:
     process = terminal.start("up", "--port", str(free_port_for(3)))
     endpoints = line_that_begins(process, "Serving at ").split(",")
@@ -176,7 +176,7 @@ def test_a_node_whose_directory_is_deleted_while_it_runs_is_rebuilt(terminal: Te
         wait_for(is_rebuilt)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_cluster_whose_files_are_all_deleted_ends_and_never_runs_unencrypted(tmp_path: Path) -> None:
     (tmp_path / "a space").mkdir()
     terminal = Terminal(tmp_path / "a space")
@@ -211,7 +211,7 @@ def refusal(terminal: Terminal, *arguments: str) -> str:
     return said
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_what_is_there_is_neither_mixed_up_nor_lost(terminal: Terminal) -> None:
     port = free_port_for(1)
     first = terminal.start("up", "--nodes", "1", "--port", str(port))
@@ -232,7 +232,7 @@ def test_what_is_there_is_neither_mixed_up_nor_lost(terminal: Terminal) -> None:
     assert notes.read_text() == "mine"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_an_encrypted_cluster_stays_one_until_its_data_is_deleted(
     terminal: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -253,7 +253,7 @@ def test_an_encrypted_cluster_stays_one_until_its_data_is_deleted(
         assert client.get("/greeting") is None
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_damaged_node_leaves_the_others_and_a_killed_command_leaves_no_node(terminal: Terminal) -> None:
     cluster = stopped_cluster(terminal)
     shutil.rmtree(cluster.directory / "n2")
@@ -272,7 +272,7 @@ def test_a_damaged_node_leaves_the_others_and_a_killed_command_leaves_no_node(te
     assert left == []
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_taken_port_for_clients_of_etcd_or_browsers_is_named_and_stops_no_node(
     terminal: Terminal,
 ) -> None:
@@ -340,7 +340,7 @@ def test_a_cluster_that_was_made_in_another_way_is_left_alone(
         existing_cluster(tmp_path)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("has_settings", [False, True])
 def test_a_single_node_needs_no_name(terminal: Terminal, has_settings: bool) -> None:
     """At the ports of the data that is there, since the usual ones may be taken on a machine with tests."""
@@ -364,7 +364,7 @@ def test_a_single_node_needs_no_name(terminal: Terminal, has_settings: bool) -> 
     assert node.wait(WAIT_SECONDS) == 0
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_the_script_of_a_clone_runs_no_file_of_the_working_directory(tmp_path: Path) -> None:
     (tmp_path / "click.py").write_text("raise SystemExit('a file of the project was run')")
     variables = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
@@ -374,7 +374,7 @@ def test_the_script_of_a_clone_runs_no_file_of_the_working_directory(tmp_path: P
     assert (ended.returncode, ended.stderr) == (0, b"")
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("flags", [[], ["--encrypt"]])
 def test_a_key_file_never_leads_to_an_open_cluster(terminal: Terminal, flags: list[str]) -> None:
     write_client_keys(terminal.directory / "a.key", ClientKeys("web", new_pair(), (bytes(32),)))

@@ -74,7 +74,6 @@ SPELLINGS = """
 """
 
 
-@pytest.mark.full
 @settings(max_examples=100, deadline=None, derandomize=True)
 @given(st.lists(st.tuples(st.sampled_from(SPELLINGS.split()), st.booleans()), min_size=1), st.booleans())
 def test_exactly_the_values_of_yaml_that_change_are_named(values: list[tuple[str, bool]], keep: bool) -> None:

@@ -117,7 +117,7 @@ def assert_equal(source, target):
             assert target.keys[older.key].create_revision < target.keys[younger.key].create_revision
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("first_seed", range(0, 200, 50))
 def test_a_run_makes_the_target_equal_whatever_happened_before(first_seed, monkeypatch):
     monkeypatch.setattr(mirror, "BATCH_KEYS", 2)
@@ -138,7 +138,7 @@ def test_a_run_makes_the_target_equal_whatever_happened_before(first_seed, monke
             assert copy(source, target).is_equal and target.now == revision, seed
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_lease_that_ends_in_the_target_during_a_run_is_never_overlooked():
     for seed in range(200):
         random, source, target = Random(seed), Store(), Store()

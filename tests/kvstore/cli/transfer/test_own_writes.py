@@ -138,6 +138,7 @@ class Move:
         assert not self.revoked & set(ours.leases().ids)
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("seed", draws(range(12)))
 def test_no_drawn_run_undoes_what_others_have_done(both, monkeypatch, seed):
     random = Random(seed)
@@ -212,7 +213,6 @@ def test_leases_follow_etcd_until_a_last_run_has_finished(both, monkeypatch):
         assert "/lock/8" in both.take_over().warnings[0] and both.ours.get("/lock/8").lease == 8
 
 
-@pytest.mark.full
 def test_a_value_that_leaves_no_room_for_a_message_is_signed_too(both):
     both.etcd.put("/a", bytes(MAX_PUT_BYTES - 2))
     both.take_over(prepare=True)
@@ -248,7 +248,6 @@ def test_a_spared_key_that_is_deleted_here_comes_from_etcd(both):
     assert both.take_over().equal and both.ours.get("/b").value == b"theirs"
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     "puts", [0, 1, 4], ids=["at a lower revision", "with another value", "with a later key"]
 )

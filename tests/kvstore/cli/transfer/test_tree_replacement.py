@@ -15,7 +15,7 @@ from tests.harness.process_cluster import ProcessCluster
 
 
 @pytest.fixture(scope="module")
-def client(tmp_path_factory: pytest.TempPathFactory, processes: None) -> Iterator[Client]:
+def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     with (
         ProcessCluster(tmp_path_factory.mktemp("cluster"), size=1) as cluster,
         Client(cluster.endpoints, timeout_seconds=30) as client,
@@ -35,7 +35,6 @@ def replace(client: Client, path: str, wanted: dict[bytes, bytes]) -> int:
     return client.put("/marker", "2").revision - before - 1
 
 
-@pytest.mark.full
 def test_what_the_file_lacks_goes_and_what_is_equal_stays(client: Client) -> None:
     client.put("/beside", "1")
     assert replace(client, "/a", {b"/a/x": b"1", b"/a/y": b"2"}) == 1

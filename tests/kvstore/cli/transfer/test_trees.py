@@ -200,7 +200,7 @@ def test_an_empty_tree_is_imported(cluster: FakeCluster) -> None:
     assert run(cluster, "import", "-", "--format", "json", data=b"{}").stdout == "imported 0\n"
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(("words", "count"), [((), 2), ((), 8104), (("--if-absent",), 2701)])
 def test_an_import_that_fits_into_one_transaction_is_one_revision(words, count) -> None:
     tree = json.dumps({f"k{number}": "new" for number in range(count)})
@@ -214,7 +214,7 @@ def test_an_import_that_fits_into_one_transaction_is_one_revision(words, count) 
         assert client.put("/next", "").revision == before + 2
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_an_import_of_large_leaves_is_not_refused_by_its_own_client() -> None:
     """256 puts of 1.5 MB at a time are more than a client lets wait: each attempt ended there."""
     tree = json.dumps({f"{number:02}": "x" * 1_500_000 for number in range(50)})

@@ -407,7 +407,6 @@ def test_garbage_before_an_answer_is_counted_and_dropped(cluster: FakeCluster) -
         assert client.counters["malformed_results"] >= 1
 
 
-@pytest.mark.full
 def test_eight_threads_share_a_client_and_a_leader_dies(cluster: FakeCluster) -> None:
     rounds = 60
     with Client(cluster.endpoints) as client, ThreadPoolExecutor(8) as threads:

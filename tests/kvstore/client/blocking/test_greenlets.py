@@ -32,7 +32,6 @@ assert sockets and all(socket.closed for socket in sockets), "the greenlet that 
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("end", ["cancel", "mend", "close"])
 def test_a_greenlet_closes_a_connection_for_which_another_is_about_to_wait(end):
     with FakeCluster(1) as cluster:
@@ -86,7 +85,6 @@ else:
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("way", ["term", "in the loop"])
 def test_close_lets_the_sleeping_greenlet_close_the_sockets_if_it_can_wait(way):
     with FakeCluster(1) as cluster:

@@ -228,7 +228,6 @@ del late
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("thread", "told"), [("hold", "use atexit.register()"), ("work", "1\n")])
 def test_a_call_from_a_late_destructor_ends_though_a_daemon_thread_was_stopped(
     cluster: FakeCluster, thread: str, told: str

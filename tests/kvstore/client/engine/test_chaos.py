@@ -24,7 +24,6 @@ values = st.recursive(
 )
 
 
-@pytest.mark.full
 @settings(max_examples=200, deadline=None)
 @given(st.lists(values, max_size=7), st.booleans(), st.binary(max_size=40))
 def test_no_frame_of_a_server_can_hurt(items: list[object], is_framed: bool, noise: bytes) -> None:

@@ -39,7 +39,7 @@ print("all open")
 """
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_process_may_have_more_connections_than_libzmq_allows_by_itself() -> None:
     ended = subprocess.run(
         [sys.executable, "-c", MANY_CONNECTIONS], cwd=ROOT, capture_output=True, text=True, timeout=60
@@ -54,7 +54,7 @@ def run(module: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("queues", ["long queues", "many queues"])
 def test_a_busy_program_lives_when_its_connections_break(queues: str) -> None:
     """The queue of a watch is full by then. libzmq aborts the process if a heartbeat of ZMTP is due, or if
@@ -63,14 +63,14 @@ def test_a_busy_program_lives_when_its_connections_break(queues: str) -> None:
     assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_busy_program_lives_when_libzmq_replaces_a_connection_whose_queue_is_full() -> None:
     """libzmq aborts the process if the queue is read then and may be filled again."""
     ended = run("tests.kvstore.client.busy_client", "reconnect")
     assert (ended.returncode, ended.stdout) == (0, "lives\n"), ended.stderr
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.linux
 def test_only_an_unreachable_protocol_ends_the_program() -> None:
     """As docs/operations.md says of ICMP. If libzmq no longer aborts the process, correct that page."""
@@ -84,7 +84,7 @@ def test_only_an_unreachable_protocol_ends_the_program() -> None:
     assert ended.returncode == -signal.SIGABRT and "Protocol not available" in ended.stderr
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.linux
 def test_a_node_that_vanished_without_a_word_is_noticed() -> None:
     """Though nothing is sent, by a client and by a watch."""

@@ -107,7 +107,6 @@ def test_an_established_watch_waits_for_a_socket_and_misses_nothing(
             assert batch is not None and batch.revision == missed
 
 
-@pytest.mark.full
 def test_the_asyncio_client_says_so_too(cluster: FakeCluster, descriptors: Descriptors) -> None:
     async def main() -> None:
         async with AsyncClient(cluster.endpoints, timeout_seconds=5.0) as client:
@@ -149,7 +148,6 @@ except Exception as error:
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("limit", "left", "why"),
     [("processes", 1, "no thread can be started"), *(("descriptors", left, WHY) for left in (4, 5, 6))],

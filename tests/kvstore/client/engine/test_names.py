@@ -147,7 +147,6 @@ def test_the_error_names_the_hosts_that_have_no_address(cluster: FakeCluster, se
         assert "nowhere.test" in reason and "n1.test" not in reason
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("command", [["get", "/a"], ["status"]])
 def test_so_does_the_command_line(server: NameServer, command: list[str]) -> None:
     options = ["--endpoints", "tcp://nowhere.test:7001", "--timeout", "0.2"]

@@ -77,7 +77,6 @@ def test_a_new_watch_is_still_refused() -> None:
     assert isinstance(new.error, errors.Overloaded)
 
 
-@pytest.mark.full
 def test_both_clients_go_on_over_sockets() -> None:
     async def scenario(cluster: FakeCluster, blocking: Client) -> None:
         async with asyncio.timeout(30), AsyncClient(cluster.endpoints) as client, client.watch("/a") as one:

@@ -223,7 +223,6 @@ def test_events_tell_their_stamps_only_if_asked(client):
     assert copy.deepcopy(first).stamp == first.stamp
 
 
-@pytest.mark.full
 def test_a_batch_waits_for_its_stamp_while_there_is_no_leader(cluster):
     with (
         Client(cluster.endpoints, timeout_seconds=0.5) as client,

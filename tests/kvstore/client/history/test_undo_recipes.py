@@ -169,7 +169,6 @@ def test_the_turns_of_limits_hold_no_revert_up(client):
     assert state(client) == before
 
 
-@pytest.mark.full
 @pytest.mark.posix
 def test_a_limit_that_has_expired_stays_away(tmp_path):
     with ClusterForTests(tmp_path, 1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:

@@ -203,7 +203,6 @@ def test_a_lock_is_given_back_though_the_session_has_expired(cluster: FakeCluste
     play(cluster, scenario)
 
 
-@pytest.mark.full
 def test_a_lock_that_no_node_watches_is_held_and_looked_at(cluster: FakeCluster) -> None:
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         lock = await client.lock("/lock", ttl_seconds=600).acquire()
@@ -323,7 +322,6 @@ def test_an_error_of_the_body_is_not_hidden(cluster: FakeCluster) -> None:
     play(cluster, scenario)
 
 
-@pytest.mark.full
 def test_a_body_ends_in_time_though_nobody_answers(cluster: FakeCluster) -> None:
     async def scenario(client: AsyncClient, other: AsyncClient) -> None:
         with pytest.raises(NotHeld):

@@ -238,7 +238,7 @@ class FarNode(Nodes):
         return answer
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("round_trip", [0.0005, 0.035, 0.125])
 def test_slices_come_as_fast_as_the_node_sends_them_however_far_it_is(round_trip: float) -> None:
     """Each slice took a round trip."""
@@ -250,6 +250,7 @@ def test_slices_come_as_fast_as_the_node_sends_them_however_far_it_is(round_trip
     assert node.most_on_the_way <= MAX_AHEAD
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("round_trip", [0.0005, 0.035, 0.125])
 def test_a_node_that_holds_few_questions_is_asked_several_at_a_time_too(round_trip: float) -> None:
     """One of version 0.1 holds four, and refuses more."""

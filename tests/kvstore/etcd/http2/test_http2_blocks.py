@@ -88,7 +88,6 @@ FIELDS = st.lists(
 SIZES = st.none() | st.sampled_from([0, 40, 100, TABLE_BYTES])
 
 
-@pytest.mark.full
 @given(st.lists(st.tuples(FIELDS, st.booleans(), SIZES), max_size=8))
 @settings(max_examples=80, deadline=None, derandomize=True)
 def test_what_any_encoder_writes_is_read(blocks):

@@ -249,7 +249,6 @@ def test_the_gateway_also_speaks_http2():
     with_served(scenario)
 
 
-@pytest.mark.full
 def test_a_body_that_is_too_large_is_taken_to_its_end_before_it_is_refused(monkeypatch):
     monkeypatch.setattr("kvstore.etcd.server.json_gateway.DISCARD_SECONDS", 60.0)
 

@@ -94,7 +94,7 @@ def random_request(rng: Random, revision: int) -> RangeRequest:
     )
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize(("seed", "page_records"), [(0, PAGE), (1, 4096)])
 def test_a_stream_equals_the_range_for_random_requests(seed, page_records, monkeypatch):
     monkeypatch.setattr(kv, "PAGE_RECORDS", page_records)
@@ -203,7 +203,7 @@ def test_streams_that_wait_for_their_client_do_not_hold_up_its_other_calls(monke
     with_proxy(scenario)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("how", ["cancels", "disconnects", "passes its deadline", "is one of too many"])
 def test_nothing_is_held_for_a_client_that_reads_no_more(how, monkeypatch):
     async def scenario(called: CalledProxy) -> None:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from itertools import pairwise
 
-import pytest
-
 from kvstore.etcd.proto.messages import (
     DeleteRangeRequest,
     FilterType,
@@ -69,7 +67,6 @@ def test_progress_parts_the_events_of_a_busy_stream_exactly():
     with_proxy(scenario)
 
 
-@pytest.mark.full
 def test_a_watch_of_the_future_is_told_no_progress_from_before_it(monkeypatch):
     monkeypatch.setattr(watcher, "PROGRESS_SECONDS", 0.0)
 

@@ -55,7 +55,6 @@ def test_the_last_room_of_a_disk_is_for_deletes():
     assert grants(alarm, 1) == 1
 
 
-@pytest.mark.full
 def test_workers_drain_a_queue_while_producers_are_refused(tmp_path):
     cluster = ProcessCluster(tmp_path, 1, arguments=["--quota-mib", "1"])
     with cluster, Client(cluster.endpoints, timeout_seconds=30) as client:

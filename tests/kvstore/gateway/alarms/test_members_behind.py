@@ -62,7 +62,6 @@ def test_a_member_is_catching_up_while_its_first_snapshot_advances(snapshot, las
     assert [now for now in range(10, 200) if told[now].catching_up] == [*range(10, last + 1)]
 
 
-@pytest.mark.full
 def test_a_long_snapshot_raises_no_alarm_about_its_member(monkeypatch):
     monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)
     monkeypatch.setitem(ALARMS, "member_behind", 3.0)
@@ -118,7 +117,6 @@ def hears_heartbeats(cluster, subscriber):
     return bool(subscriber.receive())
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("most_bytes", [1400, 0], ids=["wrong MTU", "closed port"])
 def test_all_name_the_follower_that_gets_no_log_and_none_after_the_healing(monkeypatch, most_bytes):
     monkeypatch.setattr(memory_cluster, "STEP_SECONDS", 0.04)

@@ -68,7 +68,7 @@ def test_a_new_cluster_has_the_newest_version_before_its_first_write():
         assert protocol.split_results(results[0].blob, 1)[0][0] == protocol.OK
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("wrong_seconds", [6, -HOUR, YEAR])
 @pytest.mark.parametrize("when", ["from the start", "while it leads", "beside a dead voter"])
 def test_the_wrong_clock_of_a_leader_is_outvoted(wrong_seconds, when):
@@ -108,7 +108,7 @@ def test_an_answer_that_waited_is_no_reading():
     assert (clocks.time(), clocks.offsets_ms()) == (DATE + 60, {})
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(40))
 def test_with_one_node_a_time_is_right_or_refused_with_the_right_revision_among_the_choices(seed):
     """The clock is wrong for a while, with or without writes, and is set right."""
@@ -193,6 +193,7 @@ def test_the_raise_after_a_restore_takes_the_time_of_the_majority(restored):
     assert abs(raised_to_ms(restored[0]) - cluster.true_ms()) < 1000
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(("wrong", "seconds"), [("n1", -HOUR), ("n2", HOUR)])
 @pytest.mark.parametrize("remedy", ["start the third", "set the clock"])
 def test_the_raise_waits_with_an_alarm_at_one_clock_against_one(restored, wrong, seconds, remedy):

@@ -23,7 +23,6 @@ def carry_out(browser: Browser, **what: object) -> dict:
     return browser.ok("plan/apply", {**what, "digest": browser.ok("plan", what)["digest"]})
 
 
-@pytest.mark.full
 def test_a_change_has_its_author_and_overwrites_nothing_unseen(world: World, ann: Browser) -> None:
     first = ann.ok("keys/put", {"key": "/app/a", "value": "1", "revision": 0, "message": "why"})["revision"]
     [entry] = world.root.history.log("/app/a").entries

@@ -38,7 +38,6 @@ def test_guesses_are_slowed_down_where_they_come_from() -> None:
     assert taken == FOR_ALL_NAMES.at_once
 
 
-@pytest.mark.full
 def test_a_name_that_exists_is_refused_like_any_other(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attempts, "FOR_ONE_NAME", Pace(1, 1000.0))
     checked = []
@@ -201,7 +200,6 @@ def test_an_unencrypted_node_edits_only_on_loopback(tmp_path: Path, flags: dict,
     assert found == [problem] * bool(problem)
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     ("has_keys", "flags", "says"),
     [
@@ -228,7 +226,6 @@ def test_the_command_refuses_what_would_be_open(
     assert ended.returncode == 2 and says in ended.stderr
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(("flags", "is_open"), [(["--insecure"], False), (["--published", "--edit"], True)])
 def test_a_container_shows_keys_only_if_its_port_is_said_to_be_published_on_loopback(
     tmp_path: Path, flags: list[str], is_open: bool
@@ -250,7 +247,6 @@ def test_a_container_shows_keys_only_if_its_port_is_said_to_be_published_on_loop
     assert seen["shows_store"] == seen["may_edit"] == is_open
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("server", ["http", "etcd"])
 def test_a_node_with_swapped_certificate_and_key_does_not_start(tmp_path: Path, server: str) -> None:
     flags = [f"--{plane}=ipc://{tmp_path}/{plane}" for plane in ("client", "watch")]

@@ -144,6 +144,7 @@ def keys_of(model):
     return {name.encode(): b"%d" % value for name, value in model if value}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("kind", ["cache", "settings"])
 @pytest.mark.parametrize("story", draws(range(3)))
 def test_a_copy_is_of_one_history_and_tells_each_change_in_order(world, kind, story):

@@ -110,7 +110,6 @@ def requests_of(call, callers, clients, seed):
         return world.requests
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("seed", SEEDS[::10])
 @pytest.mark.parametrize("clients", ["one client", "a client each"])
 @pytest.mark.parametrize("recipe", CALLS)
@@ -145,7 +144,6 @@ def missed_runs(count):
     return call
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("backlog", [delayed_jobs, missed_runs])
 def test_ten_times_the_backlog(backlog):
     few, many = (requests_of(backlog(count), 1, 1, 0) for count in (FEW, 10 * FEW))

@@ -42,6 +42,7 @@ def assert_limit_is_kept(begun, limit, seconds):
     assert min(later - one for one, later in zip(begun, begun[limit:])) >= seconds - LATE_SECONDS
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("terms", [[(3, 2)], [(2, 1), (4, 15)]], ids=["one limit", "two limits"])
 def test_no_more_calls_begin_in_any_period_than_the_limit(world, terms):
     begun = defaultdict(list)

@@ -16,6 +16,7 @@ class Pair(BaseModel):
     right: int
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("kind", ["cache", "settings"])
 def test_a_copy_shows_whole_transactions_never_goes_back_and_catches_up(world, kind):
     numbers, acknowledged, looks = itertools.count(1), [0], []

@@ -64,6 +64,7 @@ def take(world, kind, client):
     return (client.lock if kind == "lock" else partial(WriteLock, client))("/it", **options), 1
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize("kind", ["lock", "election", "semaphore", "read and write"])
 def test_there_are_never_more_holders_than_each_of_them_allows(world, kind):
     inside, sole_tokens, entries = Inside(), [0], []
@@ -84,6 +85,7 @@ def test_there_are_never_more_holders_than_each_of_them_allows(world, kind):
     assert_no_holder_is_left(world)
 
 
+@pytest.mark.nightly
 def test_a_party_lists_those_who_are_there_and_a_barrier_is_closed_while_there_are_any(world):
     inside, left_at, answers = Inside(), {}, Counter()
 
@@ -114,6 +116,7 @@ def test_a_party_lists_those_who_are_there_and_a_barrier_is_closed_while_there_a
     assert_no_holder_is_left(world)
 
 
+@pytest.mark.nightly
 def test_a_round_has_no_more_than_its_size_and_ends_before_the_next_begins(world):
     inside, rounds, usual = Inside(), defaultdict(list), world.rng.choice([2, 3])
 
@@ -137,6 +140,7 @@ def test_a_round_has_no_more_than_its_size_and_ends_before_the_next_begins(world
     assert list(rounds.values()) == [[usual] * usual] * len(world.programs)
 
 
+@pytest.mark.nightly
 def test_a_partition_has_one_owner_and_in_the_end_all_are_shared_evenly(world):
     count, inside, tokens = world.rng.choice([3, 16]), Inside(), Counter()
 

@@ -60,6 +60,7 @@ class QueueModel:
             self.deleted.add(job.value)
 
 
+@pytest.mark.nightly
 def test_each_job_is_done_and_has_one_worker_at_a_time(world):
     model = QueueModel(world)
     for program in [world.program() for _ in range(4)]:
@@ -109,6 +110,7 @@ def test_the_best_of_many_jobs_that_become_due_comes_first(world):
     assert program.do(first) == b"urgent"
 
 
+@pytest.mark.nightly(but_first=True)
 @pytest.mark.parametrize(
     "rules",
     [{}, {"overlap": "allow"}, {"missed": "all", "died": "retry"}],

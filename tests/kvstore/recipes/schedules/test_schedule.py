@@ -178,7 +178,7 @@ def test_wrong_arguments_are_refused_at_once(cluster):
         Schedule(AsyncClient(cluster.endpoints), "job", 1)(coroutine)
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 def test_a_thousand_idle_schedules_on_ten_workers_send_no_requests(cluster, monkeypatch):
     """Each worker has a hundred. With `make campaign NAME=schedules`, each has all thousand, and idles
     for over a minute."""

@@ -72,7 +72,6 @@ def end_of(program, exit_seconds):
         return Jobs(client).get("job"), done.stderr
 
 
-@pytest.mark.full
 @pytest.mark.parametrize(
     "program",
     [
@@ -90,7 +89,6 @@ def test_a_program_finishes_its_run_and_claims_no_other(program):
     assert "Traceback" not in said and "run_abandoned" not in said
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("program", [THREADS, TASKS], ids=["threads", "tasks"])
 def test_a_run_that_takes_too_long_is_logged_and_released(program):
     job, said = end_of(program, "0.05")

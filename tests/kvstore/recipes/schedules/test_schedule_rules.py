@@ -333,7 +333,7 @@ def test_a_lost_answer_loses_no_run(worker, connect, clock, unanswered, write):
     assert Jobs(connect()).get("job").counts == {"ok": 1, "failed": 0, "died": 0}
 
 
-@pytest.mark.full
+@pytest.mark.nightly
 @pytest.mark.parametrize("died", ["skip", "retry"])
 def test_five_workers_share_a_job_of_each_second_for_five_minutes(cluster, connect, clock, died):
     """The short form of the campaign `schedules`. Worker 0 is a minute ahead, and worker 1 one behind."""

@@ -184,7 +184,6 @@ def test_a_message_that_is_too_long_is_refused_with_its_bound() -> None:
     assert refused == [codes.BAD_REQUEST, "a message is text of at most 256 bytes"]
 
 
-@pytest.mark.full
 def test_a_broken_snapshot_is_refused_or_gives_a_machine_that_works() -> None:
     """Stamps have no checksum but that of the file, so another plausible time or name is not noticed."""
     unpacker = msgpack.Unpacker()

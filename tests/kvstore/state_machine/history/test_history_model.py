@@ -59,7 +59,6 @@ def played(seed: int, patch: pytest.MonkeyPatch) -> HistoryPair:
     return pair
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("group", range(GROUPS))
 def test_random_histories_have_the_stamps_and_kept_changes_of_a_plain_model(group: int) -> None:
     met = Counter[str]()
