@@ -122,6 +122,6 @@ nav:
       - docs/decisions.md
       - docs/testing.md
       - tests/README.md
-      - tests/interaction/README.md
-      - tests/campaigns/qualify/README.md
+      - tests/unit/interaction/README.md
+      - tests/lab/campaigns/qualify/README.md
       - SECURITY.md

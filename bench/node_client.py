@@ -12,7 +12,7 @@ from bench.harness import data_directory, end_orderly, keep_bytecode, say
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import START_SECONDS, EtcdCluster, etcd_version
 from tests.harness.process_cluster import ProcessCluster
-from tests.node import package
+from tests.system.node import package
 
 PEER = "etcd3@1.1.2"
 RUN_SECONDS = 3600

@@ -265,7 +265,9 @@ def main() -> None:
     options = parser.parse_args()
     for folder in options.beside:
         if not Path(folder, "raft").is_dir() or Path(folder, "bench").exists():
-            parser.error(f"{folder} must have only a release's packages: unpack tests/golden/program-*.zip")
+            parser.error(
+                f"{folder} must have only a release's packages: unpack tests/promises/golden/program-*.zip"
+            )
     end_orderly()
     if options.pauses:
         pauses(50 * options.seconds)

@@ -25,7 +25,7 @@ from django.tasks import task_backends
 from bench import harness
 from bench.machine_description import cores_and_processor
 from bench.recipes.services import Assent
-from tests.campaigns.web_servers.postgres import postgres
+from tests.lab.campaigns.web_servers.postgres import postgres
 lazy from bench.django_tasks.tasks import note
 
 WORKERS: Final = {

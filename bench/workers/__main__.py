@@ -25,7 +25,7 @@ from assentd import Client, Queue
 from bench import harness
 from bench.machine_description import cores_and_processor
 from bench.recipes.services import Assent, Redis
-from tests.node import package
+from tests.system.node import package
 
 SIDES: Final = "asyncio", "threads", "node", "bullmq"
 _DRAIN_SECONDS: Final = 300

@@ -20,7 +20,7 @@ from tests.lab.records import NO, Call, Hold, Round
 from tests.simulator.history import History, Seen
 from tests.simulator.model import Change, StoreModel
 from tests.simulator.tracing import Violation
-from tests.watching.validators import Truth, complaints_about, complete
+from tests.unit.watching.validators import Truth, complaints_about, complete
 
 Content = Mapping[bytes, Sequence[Any]]  # records by key
 

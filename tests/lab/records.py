@@ -20,7 +20,7 @@ from typing import Any
 from kvstore.client import KeyValue
 from kvstore.client.results import Event
 from tests.simulator.history import Seen
-from tests.watching.validators import Recorded
+from tests.unit.watching.validators import Recorded
 
 NO, MAYBE = "no", "maybe"  # whether a call that failed may have had an effect
 

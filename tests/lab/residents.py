@@ -21,9 +21,9 @@ import zmq
 from kvstore.client import AssentError, Client
 from kvstore.client.ops.kv import key_call
 from kvstore.recipes import Queue, Registry, Semaphore, WriteLock
-from tests.kvstore.recipes.either_client import CLIENTS, EitherClient, in_thread
 from tests.lab.outage_judge import Facts, Leased, Pulse, Waited
 from tests.lab.waiters import LONG_TTL, WAITS, begin_in_block, end_turn, held_up, leases_of
+from tests.unit.kvstore.recipes.either_client import CLIENTS, EitherClient, in_thread
 
 BASE: Final = "/held"
 PULSE: Final = b"/pulse"

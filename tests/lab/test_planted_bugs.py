@@ -14,7 +14,7 @@ from kvstore.protocol import EVENT_DELETE, EVENT_PUT, prefix_range
 from tests.lab.judge import CHECKS, MAX_SILENT_GLANCES, Evidence, Statuses, complaints_of
 from tests.lab.records import NO, Call, Hold, Round, Silence
 from tests.simulator.history import Seen
-from tests.watching.validators import Recorded
+from tests.unit.watching.validators import Recorded
 
 BASE = b"/lab/1"
 KEY, OTHER, TALLY = b"/lab/1/k/a/0", b"/lab/1/k/a/1", b"/lab/1/k/tally/0"

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from kvstore.client import Client
 from kvstore.recipes import Barrier, DoubleBarrier, Queue, ReadLock, RoundNotBegun, Semaphore
-from tests.kvstore.recipes.either_client import in_thread
+from tests.unit.kvstore.recipes.either_client import in_thread
 
 LONG_TTL: Final = 3600  # such a lease ends in a trial only if its client revokes it
 WAITS: Final = {

@@ -33,7 +33,7 @@ from tests.simulator.cluster import Cluster, SimulatedNode
 from tests.simulator.oracles import Oracles
 from tests.simulator.swarm import Swarm
 from tests.simulator.tracing import Violation
-from tests.watching.validators import Recorded, Truth, complaints_about
+from tests.unit.watching.validators import Recorded, Truth, complaints_about
 
 CONNECT_SECONDS = 0.001
 RECONNECT_SECONDS = 0.1  # between two attempts to reach a node that is not there

@@ -31,7 +31,6 @@ from raft.core import Core, Role
 from raft.disk.data_directory import DataDirectory
 from raft.replication.replication_actor import ReplicationActor
 from raft.storage import Storage, StorageFailed
-from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.bounds import bound_store, bounds_of
 from tests.simulator.clocks import NodeClock, Schedule
 from tests.simulator.disk import HostileDisk, directory_of
@@ -43,6 +42,7 @@ from tests.simulator.rules.witness import Witness
 from tests.simulator.swarm import Swarm
 from tests.simulator.tracing import Trace, Violation, summary
 from tests.simulator.watched import WatchedMachine, WatchedStorage, Watcher
+from tests.unit.raft.disk.simulated import PowerLoss
 
 CLUSTER_ID = 7
 CHECK_EVERY = 16  # entries between two fingerprints: runs are short

@@ -1,7 +1,7 @@
 """A hostile disk under the production log: slow, failing, and without power at the worst moment.
 
-Adds to tests/raft/disk/simulated.py what a run needs: faults that lie in wait for a call, time that a sync
-takes, and a question that the oracles ask: is everything that a sync promised really there?
+Adds to tests/unit/raft/disk/simulated.py what a run needs: faults that lie in wait for a call, time that a
+sync takes, and a question that the oracles ask: is everything that a sync promised really there?
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from random import Random
 
 from raft.disk.data_directory import ASIDE_NAME
 from raft.disk.durable_end import DURABLE_END_NAME
-from tests.raft.disk.simulated import Inode, PowerLoss, SimulatedDisk
+from tests.unit.raft.disk.simulated import Inode, PowerLoss, SimulatedDisk
 
 LOG_SUFFIX = ".wal"  # of the files whose content is promised by Storage.sync()
 SNAPSHOT_PREFIX = "snapshot-"  # of those that have that name only when they are durable

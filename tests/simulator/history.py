@@ -11,7 +11,6 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from tests.kvstore.state_machine.plain_transaction import is_in
 from tests.simulator.linearizability import (
     Action,
     Delete,
@@ -26,6 +25,7 @@ from tests.simulator.linearizability import (
 )
 from tests.simulator.model import Record, StoreModel
 from tests.simulator.tracing import Violation
+from tests.unit.kvstore.state_machine.plain_transaction import is_in
 
 LONGEST_PER_KEY = 500  # operations that the second check takes at once
 MAX_STEPS = 200_000  # of the second check, for one key

@@ -45,10 +45,10 @@ from kvstore.base.codes import (
     WITH_MESSAGE,
     WORK,
 )
-from tests.kvstore.state_machine.plain_quotas import has_room, is_in_tree
-from tests.kvstore.state_machine.plain_transaction import holds, is_in
-from tests.kvstore.state_machine.recipes.plain_queues import PlainQueues
-from tests.kvstore.state_machine.recipes.plain_recipes import PlainRecipes, Refusal, owns_lease
+from tests.unit.kvstore.state_machine.plain_quotas import has_room, is_in_tree
+from tests.unit.kvstore.state_machine.plain_transaction import holds, is_in
+from tests.unit.kvstore.state_machine.recipes.plain_queues import PlainQueues
+from tests.unit.kvstore.state_machine.recipes.plain_recipes import PlainRecipes, Refusal, owns_lease
 
 Record = list[Any]  # [key, value, create_revision, mod_revision, version, lease], as on the wire
 Chosen = tuple[bool, list[list[Any]]]  # whether its compares hold, and the operations of that branch

@@ -12,12 +12,12 @@ from random import Random
 
 from raft.actor_messages import ChangeConfiguration, TransferLeadership
 from raft.changes import Verb
-from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.cluster import Cluster, SimulatedNode, names_of
 from tests.simulator.disk import LANDMARKS, disk_error
 from tests.simulator.lost_disks import LostDisks
 from tests.simulator.lost_voters import LostVoters
 from tests.simulator.old_copies import OldCopies
+from tests.unit.raft.disk.simulated import PowerLoss
 
 Link = tuple[str, str]
 LARGEST_CLUSTER = 7

@@ -1,4 +1,4 @@
-"""Runs with contenders for locks. `tests/mutants/lock_waits.txt` has bugs that they must find."""
+"""Runs with contenders for locks. `tests/promises/mutants/lock_waits.txt` has bugs that they must find."""
 
 import pytest
 

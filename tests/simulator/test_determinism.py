@@ -10,9 +10,9 @@ import sys
 import pytest
 
 from kvstore.client.engine import timeouts
-from tests.project.tree import ROOT
 from tests.simulator.digests import digest_of
 from tests.simulator.run import run_seed
+from tests.unit.project.tree import ROOT
 
 SEED, SECONDS = 11, 3.0
 

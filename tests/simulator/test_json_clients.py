@@ -1,4 +1,4 @@
-"""Runs with clients that speak JSON. `tests/mutants/json.txt` has bugs that they must find."""
+"""Runs with clients that speak JSON. `tests/promises/mutants/json.txt` has bugs that they must find."""
 
 import pytest
 

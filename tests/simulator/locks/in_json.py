@@ -5,13 +5,13 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
-from tests.kvstore.state_machine.plain_locks import PLAIN, key_in
 from tests.simulator.locks.judge import Attempt, Judge
 from tests.simulator.locks.programs import HOLD_SECONDS, NAMES, PATIENCE_SECONDS, TTL_SECONDS
 from tests.simulator.plain.asker import Asker, Fields
 from tests.simulator.plain.followers import GUEST_KEY
 from tests.simulator.tracing import Violation
 from tests.simulator.workload import Workload
+from tests.unit.kvstore.state_machine.plain_locks import PLAIN, key_in
 
 ENDS = "lock_pending", "lock_lost", "lease_not_found"
 

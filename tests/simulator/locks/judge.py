@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tests.kvstore.state_machine.plain_locks import GONE, HELD, are_rivals, key_in, state_of
 from tests.simulator.cluster import Cluster
 from tests.simulator.lessees import TOLERANCE_SECONDS
 from tests.simulator.model import StoreModel
 from tests.simulator.tracing import Violation
+from tests.unit.kvstore.state_machine.plain_locks import GONE, HELD, are_rivals, key_in, state_of
 
 SOON_SECONDS = 6.0  # less than a client waits for an answer that its node has dropped
 

@@ -18,10 +18,10 @@ from kvstore.client.ops.leases import grant_call, keep_alive_call, revoke_call
 from kvstore.client.steps import Ask, Change, Sleep, Steps
 from kvstore.errors import AssentError, LeaseNotFound
 from kvstore.recipes.read_write_locks import _Reader
-from tests.kvstore.state_machine.plain_locks import FOLDERS, PLAIN, READER, WRITER
 from tests.simulator.audience import Client
 from tests.simulator.locks.judge import Attempt, Judge
 from tests.simulator.workload import Workload
+from tests.unit.kvstore.state_machine.plain_locks import FOLDERS, PLAIN, READER, WRITER
 
 NAMES = b"/m/a", b"/m/a", b"/m/a", b"/m/a/b"  # the keys of the second lock are foreign to the first
 TTL_SECONDS = 4

@@ -6,7 +6,6 @@ from random import Random
 from typing import Any
 
 from kvstore import protocol
-from tests.kvstore.state_machine.plain_locks import key_in
 from tests.simulator.cluster import SimulatedNode
 from tests.simulator.locks.in_json import Guest, JsonContender
 from tests.simulator.locks.judge import Judge
@@ -18,6 +17,7 @@ from tests.simulator.seeded.run import TIMES_LONGER, SeededSimulation
 from tests.simulator.simulation import Simulation
 from tests.simulator.tracing import Violation
 from tests.simulator.workload import Workload
+from tests.unit.kvstore.state_machine.plain_locks import key_in
 
 THREADS = ("watches", 2), ("WAIT", 3), ("WAIT", 1)  # of each process
 MEDDLING_SECONDS = 3.0  # the mean time between two acts

@@ -9,11 +9,11 @@ from typing import Any
 
 from kvstore.protocol.command_decoding import decode_read
 from kvstore.protocol.users import split_user_tag
-from tests.kvstore.state_machine.plain_locks import WAITING, state_of
 from tests.simulator.cluster import Cluster, SimulatedNode
 from tests.simulator.plain.followers import GUEST_RIGHT
 from tests.simulator.plain.wait_oracle import LATE_SECONDS, LOOK_SECONDS, MOST_LOOKS, is_idle
 from tests.simulator.tracing import Violation
+from tests.unit.kvstore.state_machine.plain_locks import WAITING, state_of
 
 
 class TurnOracle:

@@ -12,11 +12,11 @@ from kvstore.errors import QuotaExceeded
 from kvstore.recipes.queue import Queue
 from kvstore.recipes.queue_worker import Worker
 from kvstore.recipes.queue_worker_job import SharedClaim, WorkerJob
-from tests.kvstore.state_machine.recipes.plain_recipes import DONE
 from tests.simulator.locks.programs import HOLD_SECONDS, TTL_SECONDS
 from tests.simulator.recipes.judges import QUEUE, RESULTS, HoldJudge
 from tests.simulator.recipes.programs import Program
 from tests.simulator.recipes.simulated_threads import Host
+from tests.unit.kvstore.state_machine.recipes.plain_recipes import DONE
 
 LIFE_SECONDS = 4.0  # the mean time for which a worker runs
 LOOK_SECONDS = 0.25

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
-from tests.kvstore.state_machine.plain_locks import HELD
-from tests.kvstore.state_machine.recipes.plain_places import ID, delayed_jobs, named, place_of
-from tests.kvstore.state_machine.recipes.plain_queues import id_of
-from tests.kvstore.state_machine.recipes.plain_rates import PlainRate
 from tests.simulator.cluster import DATE, Cluster
 from tests.simulator.locks.judge import SOON_SECONDS, Attempt
 from tests.simulator.model import StoreModel
 from tests.simulator.tracing import Violation
+from tests.unit.kvstore.state_machine.plain_locks import HELD
+from tests.unit.kvstore.state_machine.recipes.plain_places import ID, delayed_jobs, named, place_of
+from tests.unit.kvstore.state_machine.recipes.plain_queues import id_of
+from tests.unit.kvstore.state_machine.recipes.plain_rates import PlainRate
 
 ROOT, COUNTER, QUEUE, SEMAPHORE = b"/r", b"/r/counter", b"/r/queue", b"/r/slots"
 RESULTS = b"/r/results/"  # of jobs, by id

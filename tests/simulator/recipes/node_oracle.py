@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore.protocol.command_decoding import decode_read
-from tests.kvstore.state_machine.plain_locks import WAITING
-from tests.kvstore.state_machine.recipes.plain_places import UNCLAIMED, place_of
-from tests.kvstore.state_machine.recipes.plain_recipes import OWN_LEASES, SPARE_LEASES
 from tests.simulator.cluster import DATE, Cluster, SimulatedNode
 from tests.simulator.model import untagged
 from tests.simulator.plain.wait_oracle import LATE_SECONDS, LOOK_SECONDS, MOST_LOOKS, is_idle
 from tests.simulator.tracing import Violation
+from tests.unit.kvstore.state_machine.plain_locks import WAITING
+from tests.unit.kvstore.state_machine.recipes.plain_places import UNCLAIMED, place_of
+from tests.unit.kvstore.state_machine.recipes.plain_recipes import OWN_LEASES, SPARE_LEASES
 
 
 class NodeOracle:

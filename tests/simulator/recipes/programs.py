@@ -18,9 +18,6 @@ from kvstore.client.steps import Ask, Begin, Finish, Send, Sleep, Steps
 from kvstore.errors import AssentError, LeaseNotFound, SpaceExceeded, UpgradeNeeded
 from kvstore.recipes.queue_claim import Claim, Outcome
 from kvstore.recipes.semaphore import Slot
-from tests.kvstore.state_machine.recipes import recipe_log as make
-from tests.kvstore.state_machine.recipes.plain_recipes import BACK, DEAD, DONE, LATER, UNSEEN
-from tests.kvstore.state_machine.transaction_log import compare
 from tests.simulator.locks.judge import Attempt
 from tests.simulator.locks.programs import DEATHS, HOLD_SECONDS, TIMEOUT_SECONDS, TTL_SECONDS, Lease, Process
 from tests.simulator.recipes.judges import (
@@ -34,6 +31,9 @@ from tests.simulator.recipes.judges import (
     RateJudge,
 )
 from tests.simulator.workload import Workload
+from tests.unit.kvstore.state_machine.recipes import recipe_log as make
+from tests.unit.kvstore.state_machine.recipes.plain_recipes import BACK, DEAD, DONE, LATER, UNSEEN
+from tests.unit.kvstore.state_machine.transaction_log import compare
 
 LIMITS = Limit(b"/r/one", 1, 700), Limit(b"/r/three", 3, 1000), Limit(b"/r/three", 3, 1000)
 PATIENCE_SECONDS = 0.0, 0.3, 60.0, 60.0, 60.0

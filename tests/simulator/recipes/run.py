@@ -8,7 +8,6 @@ from kvstore import protocol
 from kvstore.base.codes import READS, TREE, WRITES
 from kvstore.protocol.users import Right
 from tests.harness.bodies import set_quota_body
-from tests.kvstore.state_machine.plain_quotas import is_in_tree
 from tests.simulator.audience import Audience
 from tests.simulator.cluster import DATE, SimulatedNode
 from tests.simulator.locks.run import LOOK_SECONDS, SERVED_SECONDS, Restoring
@@ -24,6 +23,7 @@ from tests.simulator.seeded.eras import Era
 from tests.simulator.simulation import CALM_SECONDS, Simulation
 from tests.simulator.tracing import Violation
 from tests.simulator.workload import Workload
+from tests.unit.kvstore.state_machine.plain_quotas import is_in_tree
 
 PROCESSES = (
     (Adder, Limited, Producer, Worker, Deployment, Contender, Contender),

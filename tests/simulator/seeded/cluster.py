@@ -20,8 +20,6 @@ from kvstore.node.seeded.run_loop import RunLoop
 from raft.disk.data_directory import DataDirectory
 from raft.disk.held_directory import hold
 from raft.storage import DirectoryChanged, StorageError, StorageFailed
-from tests.raft.disk.mounts import MountPoint
-from tests.raft.disk.simulated import PowerLoss
 from tests.simulator.clocks import Schedule
 from tests.simulator.cluster import Cluster, Killed, SimulatedNode, settings_of
 from tests.simulator.network import Link
@@ -29,6 +27,8 @@ from tests.simulator.seeded.eras import Archive, Era, endpoint_of
 from tests.simulator.seeded.volumes import DATA, Data, Volume
 from tests.simulator.swarm import Swarm
 from tests.simulator.tracing import Trace, Violation
+from tests.unit.raft.disk.mounts import MountPoint
+from tests.unit.raft.disk.simulated import PowerLoss
 
 FOUNDERS = ("n1", "n2", "n3")
 ONE_NAME = "tcp://all.internal:7101"

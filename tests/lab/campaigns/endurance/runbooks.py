@@ -1,0 +1,174 @@
+"""The runbooks of the manual, as an operator plays them, and what `doctor` has to say meanwhile.
+
+Each begins with a cluster that is well, and ends when the operator has done all that the manual asks for.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from typing import Final, NamedTuple
+
+from tests.lab.campaigns.endurance.campaign import WELL, Campaign
+from tests.lab.campaigns.endurance.deployment import KEY_FILES, NODES, issue_certificate
+from tests.lab.campaigns.endurance.judges import Truth
+from tests.lab.campaigns.endurance.outsiders import HTTP_PORT, USER
+from tests.lab.processes import ETCD_PORT
+
+
+def key_rotation(campaign: Campaign, random: Random) -> None:
+    def changes(name: str) -> int:
+        return campaign.deployment.nodes[name].log.read_text(errors="replace").count("keys_changed")
+
+    for _ in range(3):
+        before = {name: changes(name) for name in NODES}
+        campaign.assent("keys", "rotate", *KEY_FILES, keys="")
+        campaign.wait(
+            lambda before=before: [
+                f"{name} has its old keys" for name in NODES if changes(name) == before[name]
+            ]
+        )
+        campaign.see_doctor_say(WELL)
+        campaign.hold(campaign.times.seconds(0.5), WELL)
+
+
+def node_down(campaign: Campaign, random: Random) -> None:
+    name = random.choice(NODES)
+    campaign.say(f"  {name} is killed, and {campaign.leader()} was the leader")
+    until = campaign.calls.now + campaign.times.seconds(10)
+    campaign.deployment.nodes[name].kill()
+    truth = Truth(wrong=("endpoints", "quorum", "alarm"))
+    campaign.see_doctor_say(truth)
+    campaign.hold(until - campaign.calls.now, truth)
+    campaign.deployment.nodes[name].start()
+
+
+def rolling_restart(campaign: Campaign, random: Random) -> None:
+    for name in random.sample(NODES, len(NODES)):
+        node = campaign.deployment.nodes[name]
+        process, node.process = node.process, None  # so its end is no complaint
+        assert process is not None
+        process.terminate()
+        campaign.wait(lambda process=process: process.poll() is None and "a node has not ended after SIGTERM")
+        if process.returncode:
+            campaign.complain([f"{name} ended with {process.returncode} after SIGTERM"])
+        node.start()
+        campaign.see_doctor_say(WELL)
+
+
+def lost_disk(campaign: Campaign, random: Random) -> None:
+    """The cluster rebuilds a node by itself, but only once in a day."""
+    deployment, name = campaign.deployment, random.choice(NODES)
+
+    def rebuilds() -> int:
+        return sum(
+            node.log.read_text(errors="replace").count("rebuild_done") for node in deployment.nodes.values()
+        )
+
+    before, is_first = rebuilds(), not deployment.lost_disks[name]
+    campaign.say(
+        f"  {name} loses its data, " + ("and nobody helps" if is_first else "not for the first time")
+    )
+    deployment.nodes[name].kill()
+    deployment.lose_disk(name)
+    deployment.nodes[name].start()
+    if is_first:
+        campaign.wait(lambda: rebuilds() == before and f"the leader has not rebuilt {name}")
+        return
+    truth = Truth(wrong=("members", "quorum"), doubtful=("alarm", "lag", "endpoints"))
+    campaign.see_doctor_say(truth)
+    campaign.hold(campaign.times.seconds(1.5), truth)
+    campaign.assent("member", "replace", name)
+
+
+def wrong_clock(campaign: Campaign, random: Random) -> None:
+    name, seconds = campaign.leader(), random.choice((-86_400, -3600, 3600, 86_400))
+    campaign.say(f"  the clock of the leader {name} steps by {seconds:+} s")
+    campaign.deployment.set_clock(name, seconds)
+    truth = Truth(wrong=("clocks",), doubtful=("alarm",))
+    campaign.see_doctor_say(truth)
+    campaign.hold(campaign.times.seconds(3), truth)
+    campaign.deployment.set_clock(name, 0)
+
+
+def full_archive_disk(campaign: Campaign, random: Random) -> None:
+    """The disk stays full until the archiver has given up, and its supervisor has started it again."""
+    host, times = campaign.deployment.hosts["backup"], campaign.times
+    archive, links = host.outside(campaign.deployment.archive), host.outside(host.directory / "links")
+    links.mkdir()
+
+    def fill() -> None:
+        # As with a snapshot of the file system, no room is won by deleting a file.
+        for path in archive.rglob("*"):
+            with suppress(FileNotFoundError, FileExistsError):
+                if path.is_file():
+                    os.link(path, links / str(path.stat().st_ino))
+        host.fill_disk()
+
+    ends, truth = campaign.counts["ends of the archiver"], Truth(wrong=("archive",), doubtful=("alarm",))
+    campaign.is_archive_full = True
+    for _ in range(3):  # a file may have been on its way
+        fill()
+        campaign.pause(1)
+    campaign.see_doctor_say(truth)
+
+    def lacking() -> str:
+        campaign.hold(times.seconds(0.25, least=3), truth)
+        return "the archiver has not given up" * (campaign.counts["ends of the archiver"] == ends)
+
+    campaign.wait(lacking, more_seconds=times.seconds(10))
+    campaign.hold(times.seconds(0.5, least=8), truth)
+    host.free_disk()
+    shutil.rmtree(links)
+    campaign.see_doctor_say(WELL)
+    campaign.is_archive_full = False
+
+
+def renewed_certificate(campaign: Campaign, random: Random) -> None:
+    def lacking() -> list[str]:
+        old = []
+        for name in NODES:
+            for port in (ETCD_PORT, HTTP_PORT):
+                place = f"{campaign.deployment.hosts[name].address}:{port}"
+                own = ["-cert", f"{USER}.pem", "-key", f"{USER}-key.pem"]
+                shown = campaign.run(["openssl", "s_client", "-connect", place, *own]).output
+                if Path(f"{name}.pem").read_text() not in shown:
+                    old.append(f"{place} does not show the new certificate")
+        return old
+
+    for name in NODES:
+        issue_certificate(name, campaign.deployment.hosts[name].address)
+    campaign.wait(lacking, pause_seconds=2)
+
+
+class Runbook(NamedTuple):
+    play: Callable[[Campaign, Random], None]
+    minutes: float  # that it takes in a campaign of an hour, roughly
+
+    @property
+    def name(self) -> str:
+        return self.play.__name__
+
+
+RUNBOOKS: Final = (
+    Runbook(key_rotation, 2),
+    Runbook(node_down, 10),
+    Runbook(rolling_restart, 1),
+    Runbook(lost_disk, 2),
+    Runbook(wrong_clock, 4),
+    Runbook(full_archive_disk, 11),
+    Runbook(renewed_certificate, 1),
+)
+
+
+def in_random_order(
+    runbooks: list[Runbook], random: Random, minutes_left: Callable[[], float]
+) -> Iterator[Runbook]:
+    """Yields each runbook once, however long that takes, and then further ones for as long as any fits."""
+    yield from random.sample(runbooks, len(runbooks))
+    while any(each.minutes <= minutes_left() for each in runbooks):
+        yield from (each for each in random.sample(runbooks, len(runbooks)) if each.minutes <= minutes_left())

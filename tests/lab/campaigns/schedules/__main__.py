@@ -1,0 +1,147 @@
+"""`make campaign NAME=schedules`: five workers share jobs of each second, while workers and leaders fail.
+
+One worker's clock is a minute ahead, and another's a minute behind. A watch records each claim that the
+cluster has stored, and the workers write down what they really begin and end, by the true clock.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter, defaultdict
+from pathlib import Path
+
+from kvstore.client import Client
+from kvstore.testing.cluster import ClusterForTests
+from tests.lab.campaigns.schedules.worker import JOBS
+
+CLOCK_ERRORS = (60, -60, 0, 0, 0)
+CATCH_UP_SECONDS = 120
+
+
+class Campaign:
+    def __init__(self, cluster, file, seed):
+        self.cluster, self.file, self.chance = cluster, file, random.Random(seed)
+        self.claims = defaultdict(dict)  # by job and lease: (due second, attempt)
+        self.states = {}
+        self.faults = Counter()
+        self.workers = []
+
+    def start(self, number):
+        arguments = ",".join(self.cluster.endpoints), str(self.file), str(CLOCK_ERRORS[number])
+        with self.file.with_name("workers.log").open("a") as log:
+            return subprocess.Popen(
+                [sys.executable, "-m", "tests.lab.campaigns.schedules.worker", *arguments], stderr=log
+            )
+
+    def on_batch(self, batch):
+        for event in batch.events:
+            if event.key.endswith(b"/schedule"):
+                name = event.key.decode().split("/")[2]
+                self.states[name] = state = json.loads(event.value)
+                for run in state["running"]:
+                    self.claims[name][run["lease"]] = run["due_ms"] // 1000, run["attempt"]
+
+    def lines(self):
+        return [line.split() for line in self.file.read_text().splitlines()]
+
+    def harm(self):
+        """One fault. It mostly hits the worker that began a run last."""
+        fault = self.chance.choice(["killed workers", "paused workers"] * 2 + ["killed leaders"])
+        self.faults[fault] += 1
+        busy = [int(line[6]) for line in self.lines()[-3:] if line[0] == "begin"]
+        numbers = [number for number, worker in enumerate(self.workers) if worker.pid in busy]
+        number = self.chance.choice(numbers or range(5))
+        worker = self.workers[number]
+        assert worker.poll() is None, "a worker has ended by itself"
+        if fault == "killed leaders":
+            self.cluster.kill(leader := self.cluster.leader())
+            time.sleep(self.chance.uniform(0, 2))
+            self.cluster.start(leader)
+        elif fault == "killed workers":
+            worker.kill()
+            worker.wait()
+            self.workers[number] = self.start(number)
+        else:
+            worker.send_signal(signal.SIGSTOP)
+            time.sleep(self.chance.uniform(0.5, 6))
+            worker.send_signal(signal.SIGCONT)
+
+    def run(self, seconds):
+        """Returns the last due second that is judged."""
+        try:
+            self.workers += [self.start(number) for number in range(5)]
+            until = time.time() + seconds
+            while time.time() < until:
+                time.sleep(self.chance.uniform(2, 5))
+                self.harm()
+            while not all(self.is_past(name, until) for name in JOBS):
+                assert time.time() < until + CATCH_UP_SECONDS, f"the jobs do not catch up: {self.states}"
+                time.sleep(0.2)
+            return int(until)
+        finally:
+            for worker in self.workers:
+                worker.kill()
+                worker.wait()
+
+    def is_past(self, name, until):
+        state = self.states[name]
+        return min([state["claimed_ms"], *(run["due_ms"] for run in state["running"])]) > until * 1000
+
+    def judge(self, name, last):
+        """Prints the figures of a job, and returns what is wrong."""
+        claims = [claim for claim in self.claims[name].values() if claim[0] <= last]
+        lines = [line for line in self.lines() if line[1] == f"/jobs/{name}" and int(line[2]) <= last]
+        begun = sorted((line for line in lines if line[0] == "begin"), key=lambda line: int(line[4]))
+        runs = [(int(line[2]), int(line[3])) for line in begun]
+        ended = {int(line[2]) for line in lines if line[0] == "end"}
+        wanted, claimed = set(range(claims[0][0], last + 1)), {due for due, _ in claims}
+        delays = sorted(float(line[7]) - int(line[2]) for line in begun)
+        print(
+            f"{name}: {len(wanted)} due times, {len(claimed)} claimed, {len(ended)} run to their end, "
+            f"{len(claims) - len(claimed)} repeated; {sum(line[5] != '0' for line in begun)} runs with a "
+            f"wrong clock; delay from {delays[0]:.3f} s, median {delays[len(delays) // 2]:.3f} s"
+        )
+        problems = {
+            "a due time was claimed twice": len(set(claims)) != len(claims),
+            "a run began twice, or without a claim": len(set(runs)) != len(runs) or set(runs) - set(claims),
+            "tokens do not follow the order of the runs": runs != sorted(runs),
+            "a run began before its time": delays[0] < -0.002,  # the resolution of times
+            "a due time was left out": name != "latest" and claimed != wanted,
+            "a due time was not run to its end": name == "at-least-once" and ended != wanted,
+            "a run was repeated": name != "at-least-once" and len(claims) != len(claimed),
+        }
+        return [f"{name}: {problem}" for problem, is_found in problems.items() if is_found]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--minutes", type=float, default=5)
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6))
+    options = parser.parse_args()
+    print("seed", options.seed, flush=True)
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        ClusterForTests(Path(folder)) as cluster,
+        Client(cluster.endpoints) as client,
+    ):
+        (file := Path(folder, "runs.txt")).touch()
+        campaign = Campaign(cluster, file, options.seed)
+        with client.watch("/jobs/", prefix=True, deletes=False, on_batch=campaign.on_batch):
+            last = campaign.run(60 * options.minutes)
+        print(", ".join(f"{count} {fault}" for fault, count in sorted(campaign.faults.items())))
+        problems = [problem for name in JOBS for problem in campaign.judge(name, last)]
+        if problems:
+            print(file.with_name("workers.log").read_text()[-5000:])
+    print("\n".join(problems) or "no problem was found")
+    return bool(problems)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

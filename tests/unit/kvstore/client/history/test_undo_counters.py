@@ -1,0 +1,95 @@
+"""No plan makes a counter give a number twice, and mistakes with a counter are still taken back."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvstore.client import Client
+from kvstore.recipes import Counter
+from tests.unit.kvstore.client.fake_server import FakeCluster
+
+
+@pytest.fixture
+def client():
+    with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        cluster.tell_time(1_900_000_000)
+        yield client
+
+
+@pytest.fixture
+def invoices(client):
+    return Counter(client, "/shop/invoices")
+
+
+@pytest.fixture
+def good(client, invoices):
+    """The revision at which the counter is 1. It is 3 now."""
+    invoices.add()
+    revision = client.put("/shop/workers", "1").revision
+    client.put("/shop/workers", "2")
+    invoices.add(2)
+    return revision
+
+
+def skipped(applied):
+    return {each.key.decode(): each.code for each in applied.skipped}
+
+
+def test_a_revert_leaves_counters_and_sets_other_numbers_back(client, invoices, good):
+    Counter(client, "/shop/newer").add(-1)
+    assert skipped(client.history.revert("/shop", good)) == {"/shop/invoices": "job", "/shop/newer": "job"}
+    assert (invoices.value(), client.get("/shop/workers").value) == (3, b"1")
+    assert not client.history.revert("/shop", good, jobs=True).skipped and invoices.value() == 1
+
+
+def test_a_restore_leaves_a_counter_after_a_compaction(client, invoices, good):
+    records = client.history.as_of(good).walk("/shop")
+    client.compact(client.put("/other", "").revision)
+    assert skipped(client.history.plan_restore("/shop", records)) == {"/shop/invoices": "job"}
+
+
+@pytest.mark.parametrize("others", [0, 1])
+def test_a_deleted_counter_returns_with_its_last_number(client, invoices, others):
+    counters = [invoices, *(Counter(client, "/shop/orders") for _ in range(others))]
+    good = [each.add() and client.put("/shop/workers", "1").revision for each in counters][-1]
+    client.put("/shop/workers", "2")
+    [each.add(2) for each in counters]
+    client.delete_tree("/shop")
+    for _ in range(2):
+        client.history.revert("/shop", good)
+        assert {each.value() for each in counters} == {3} and client.get("/shop/workers").value == b"1"
+
+
+def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good):
+    mistake = client.delete_tree("/shop").revision
+    invoices.add()
+    assert not client.history.revert("/shop", mistake - 1).skipped and invoices.value() == 3
+
+
+def test_a_mistaken_put_or_addition_is_taken_back(client, invoices, good):
+    client.history.revert("/shop", client.put("/shop/invoices", "900").revision - 1)
+    assert invoices.add(1000) == 1003
+    client.history.undo(client.get("/shop/invoices").mod_revision)
+    assert invoices.value() == 3
+
+
+def test_a_forced_undo_takes_back_no_later_addition(client, invoices):
+    start = client.put("/shop/invoices", "1000").revision
+    invoices.add()
+    assert skipped(client.history.undo(start)) == {"/shop/invoices": "changed_since"}
+    assert skipped(client.history.undo(start, force=True)) == {"/shop/invoices": "job"}
+
+
+def test_the_forced_rest_of_a_plan_leaves_a_counter(client, invoices):
+    good = client.put("/shop/invoices", "1").revision
+    client.put("/shop/invoices", "1000")
+    plan = client.history.plan_revert("/shop", good)
+    invoices.add()
+    assert skipped(client.history.plan_rest(plan, force=True)) == {"/shop/invoices": "job"}
+
+
+def test_an_undo_calls_a_key_leased_that_its_program_has_put_again(client):
+    client.put("/shop/alive", "1", ttl_seconds=60)
+    mistake = client.delete_tree("/shop").revision
+    client.put("/shop/alive", "2", ttl_seconds=60)
+    assert skipped(client.history.undo(mistake)) == {"/shop/alive": "leased"}
