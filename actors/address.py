@@ -3,8 +3,6 @@
 It does not say how a message gets there: `inproc://` and `tcp://` look the same.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ take over another one.
 Connections are cut by their descriptors. The descriptor of a connection is known from its first frame on.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections import Counter, defaultdict

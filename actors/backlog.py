@@ -11,8 +11,6 @@ libzmq stops reading a connection that sends after another one has taken its rou
 end of that connection, and keeps its descriptor and its last frame. So the thread notes such ends, too.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import select

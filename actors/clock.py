@@ -3,8 +3,6 @@
 There is no wall-clock time, so that no decision can depend on it.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Protocol
 

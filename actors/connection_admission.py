@@ -11,8 +11,6 @@ wrong key does. The number of refused connections is limited, too: those above i
 descriptors for the peers. If the guard does not know a key yet, the answer waits until it does.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 import time

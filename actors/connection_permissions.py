@@ -1,7 +1,5 @@
 """The interface that decides which keys may connect to a node, and to which topics. No I/O."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Protocol

@@ -4,8 +4,6 @@ Lost messages are ordinary events here. So each reason has a counter, and at mos
 however many losses a hostile or broken peer causes.
 """
 
-from __future__ import annotations
-
 import collections
 import logging
 from math import inf

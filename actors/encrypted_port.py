@@ -9,8 +9,6 @@ subscription was read last. A frame that is no subscription confuses it: from th
 ahead, until all frames are read. Subscribers whose frames are read meanwhile are cut, and connect again.
 """
 
-from __future__ import annotations
-
 import os
 import socket as posix
 import time

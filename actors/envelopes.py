@@ -5,8 +5,6 @@ owner of a port gets them as part of the sender's name. So it answers as it answ
 keeps nothing for an envelope.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_ENVELOPE_PARTS: Final = 16

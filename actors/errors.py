@@ -1,7 +1,5 @@
 """The errors of the runtime, one for each party that can cause them."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -8,8 +8,6 @@ Knows headers and counters, nothing of sockets or payloads. A frame is refused a
 An admitted frame may still be old, or follow a gap: the receiver must be able to live with both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import count
 

@@ -10,8 +10,6 @@ A zero byte and a label may follow the name of the source actor. The last zero b
 has one is always followed by another.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

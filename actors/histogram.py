@@ -1,7 +1,5 @@
 """Counts how long things took, in buckets of doubling size. Knows neither a clock nor what is measured."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 

@@ -4,8 +4,6 @@ The first socket of a context starts the threads of libzmq, and each thread open
 has none left, libzmq aborts it. So call `check_start` before that socket is made.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """The queue of one actor for frames from its own process. Knows zmq and bytes, not messages."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from contextlib import ExitStack
 

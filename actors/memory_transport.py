@@ -10,8 +10,6 @@ guard, if it has one, whether the key may still connect. A frame waits if the gu
 Nodes have no keys here.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -4,8 +4,6 @@ A client may choose its routing id, and another connection may have had that id 
 gets a number in its handshake, which libzmq tells with each frame.
 """
 
-from __future__ import annotations
-
 import socket as posix
 from typing import Final
 

@@ -4,8 +4,6 @@ libzmq does not tell the size of a queue. pyzmq can track single frames, but onl
 whose stacks count against a limit on memory. So this asks the kernel.
 """
 
-from __future__ import annotations
-
 import select
 from math import inf
 from time import monotonic

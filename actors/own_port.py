@@ -1,7 +1,5 @@
 """A node's port as the system sees it: wildcards in its endpoint, and its sockets after a fork."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ One turn may send more than a queue holds before the I/O thread has run, however
 client that reads slowly must not hold the loop up. So all waits of a port share a small part of the time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The connections to one other node. Knows zmq and host names, not frames."""
 
-from __future__ import annotations
-
 import time
 
 import zmq

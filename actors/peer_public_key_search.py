@@ -7,8 +7,6 @@ Each handshake costs the other node processor time, and libzmq would try a hundr
 a pause after each failure. It doubles whenever all keys were tried in vain.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 import zmq

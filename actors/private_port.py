@@ -3,8 +3,6 @@
 The owner of the port cannot tell them from others. They have the key that may do everything.
 """
 
-from __future__ import annotations
-
 import secrets
 import select
 from collections.abc import Callable

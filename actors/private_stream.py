@@ -6,8 +6,6 @@ The child inherits one end of the *door*. To connect, it makes a pair of sockets
 door. So a child that is started again, or gives a connection up, begins with a stream of its own.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections import deque

@@ -3,8 +3,6 @@
 The platform's name does not tell: gevent takes epoll away, and musl and gVisor differ from other Linuxes.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import logging

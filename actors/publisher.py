@@ -14,8 +14,6 @@ connect again. So after a second the port counts as *jammed*, and its transport 
 Work that arrives in the microseconds between the look and the use is still done by the loop.
 """
 
-from __future__ import annotations
-
 import select
 import threading
 import time

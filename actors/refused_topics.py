@@ -4,8 +4,6 @@ libzmq keeps a refused topic until it is withdrawn or its connection ends. A cli
 sends all that it was granted again, so the bounds leave room for that.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The rule by which several owners share a limit, so that none can use it up for the others. Pure."""
 
-from __future__ import annotations
-
 
 def with_reserve(limit: int) -> int:
     """Returns the most that all owners together can ever hold."""

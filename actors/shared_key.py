@@ -1,7 +1,5 @@
 """One secret that all nodes of a cluster share: its file, and the guard that admits only its holders."""
 
-from __future__ import annotations
-
 import codecs
 import errno
 import logging

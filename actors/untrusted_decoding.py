@@ -5,8 +5,6 @@ take only a small multiple of the memory of the bytes. A general decoder cannot 
 of empty arrays into 65 MiB of lists. Every failure is a MalformedFrame.
 """
 
-from __future__ import annotations
-
 import enum
 import types
 import typing

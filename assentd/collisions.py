@@ -5,8 +5,6 @@ replaces Assent's files, and a `kvstore` earlier on the path hides Assent's. So 
 here. An `actors` or `raft` elsewhere on the path does no harm: see `namesakes`.
 """
 
-from __future__ import annotations
-
 import csv
 from importlib import metadata, util
 from pathlib import Path

@@ -1,8 +1,10 @@
 """Finds what a program imports from `assentd`, and loads no more of Assent than that takes."""
 
-from __future__ import annotations
-
 from typing import Final
+
+lazy import kvstore.client as client
+lazy from kvstore import recipes
+lazy from kvstore.testing import cluster
 
 _FOR_TESTS: Final = ("ClusterFailed", "ClusterForTests")
 
@@ -24,16 +26,11 @@ def find(name: str) -> object:
 
 
 def _find(name: str) -> object:
-    import kvstore.client as client
 
     if name in client.__all__:
         return getattr(client, name)
     if name in _FOR_TESTS:
-        from kvstore.testing import cluster
-
         return getattr(cluster, name)
-
-    from kvstore import recipes
 
     if name == "__all__":
         return [*client.__all__, *recipes.__all__, *_FOR_TESTS]

@@ -6,18 +6,16 @@ files are redirected there. Without a namesake, nothing here has any effect. Eac
 it imports little.
 """
 
-from __future__ import annotations
-
 import builtins
 import os
 import sys
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+lazy from collections.abc import Sequence
+lazy from importlib.util import module_from_spec, spec_from_file_location
+lazy from types import ModuleType
+lazy from typing import Any
 
 TYPE_CHECKING = False  # as in `typing`, without the time that its import takes
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from types import ModuleType
-    from typing import Any
 
 _SHARED_NAMES = ("actors", "raft")
 _PRIVATE = "kvstore._"
@@ -45,7 +43,6 @@ def give_way(name: str) -> None:
     spec = _namesake(name) if is_installed else None
     if spec is None:
         return
-    from importlib.util import module_from_spec
 
     for loaded in [each for each in list(sys.modules) if each.startswith(f"{name}.")]:
         del sys.modules[loaded]
@@ -98,7 +95,6 @@ class _Finder:
     def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
         if not name.startswith("kvstore."):
             return None
-        from importlib.util import spec_from_file_location
 
         if (package := name.removeprefix(_PRIVATE)) in _SHARED_NAMES:
             spec = spec_from_file_location(name, os.path.join(self._home, package, "__init__.py"))

@@ -6,8 +6,6 @@ command, and a node is started that has the same changes in its log alone. The e
 falls behind, or the last restore takes more than twice as long as that node.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -13,8 +13,6 @@ Assent and etcd take turns, each time with a copy of the same data. Without etcd
 measured. The exit code is 1 if a goal is missed, and 2 if this machine allows no such hosts.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import subprocess

@@ -9,8 +9,6 @@ node at this endpoint has the last key in its own state, by the monotonic clock.
 learner: of Assent once its node runs, and so in `wait`, and of etcd before that, with `add`.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Sequence

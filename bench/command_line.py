@@ -13,8 +13,6 @@ difference between two steps is the cost of what the later one adds. The exit co
 longer than `MAX_MS`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

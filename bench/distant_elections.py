@@ -9,8 +9,6 @@ many times, and the slowest put of that time counts. The exit code is 1 if a goa
 machine allows no such hosts.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

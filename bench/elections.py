@@ -12,8 +12,6 @@ For distances, the leader's process ends, its machine vanishes, or it stands sti
 bench/simulated_distant_elections.py has the details.
 """
 
-from __future__ import annotations
-
 import argparse
 import heapq
 import logging

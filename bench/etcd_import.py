@@ -4,8 +4,6 @@ Run as `python -m bench.etcd_import ETCD [ASSENT ...]`. Each ASSENT is the comma
 turns, each with a new node of its own release, and all import the same etcd.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import subprocess

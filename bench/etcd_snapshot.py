@@ -3,8 +3,6 @@
 Run as `python -m bench.etcd_snapshot ETCD ETCDCTL`. It needs room below TMPDIR for five times the snapshot.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

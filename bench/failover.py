@@ -9,8 +9,6 @@ With `--clean`, the leader gets SIGTERM and may hand over. The slowest put durin
 exit code is 1 if the median is above its limit.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -13,8 +13,6 @@ Where many puts are in flight, the processor time of the nodes is shown, too. Ot
 The exit code is 1 if a goal is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import sys

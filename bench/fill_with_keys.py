@@ -1,7 +1,5 @@
 """Fills clusters with keys, and measures the disk and the restart of their nodes."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence

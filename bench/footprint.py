@@ -17,8 +17,6 @@ A ratio is Assent's figure divided by etcd's. The limits are 0.9 for memory, 2.0
 one right after the puts, and 0.7 for the disk after the compaction. The exit code is 1 if one is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

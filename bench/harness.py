@@ -1,7 +1,5 @@
 """What the programs of bench/ share: a clean end, a directory for data, and one file for the results."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

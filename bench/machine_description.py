@@ -1,7 +1,5 @@
 """Describes the machine on which figures were measured. Reads /proc and times one disk."""
 
-from __future__ import annotations
-
 import os
 import platform
 import time

@@ -8,8 +8,6 @@ equally fast all the time.
 The exit code is 1 if this takes more than `MAX_PERCENT` of one core.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

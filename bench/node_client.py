@@ -1,7 +1,5 @@
 """Measures the package for Node.js beside the package etcd3 on etcd. bench/README.md has the method."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import subprocess

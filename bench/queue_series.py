@@ -4,8 +4,6 @@ Run as `python -m bench.queue_series`. Each state of the store is measured with 
 code is 1 if the scrapes take more than `MAX_PERCENT` of one core, or a turn more than `MAX_TURN_SECONDS`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

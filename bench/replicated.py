@@ -14,8 +14,6 @@ while 200 MB are saved and sent to a replica that was away.
 callers notes each wait of over 0.1 s. Halfway through a run with `forks`, the leader is asked for a snapshot.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import multiprocessing

@@ -4,8 +4,6 @@ One node with default settings gets values of 30 bytes in transactions of 100. I
 last one. Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

@@ -8,8 +8,6 @@ in turns, and puts are counted in each turn. Every second pair of turns has the 
 count. The exit code is 1 if the silence costs more than a tenth of the puts.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -5,8 +5,6 @@ up to a tenth more. Frames of one link arrive in order, as over TCP. A frame tha
 repeated it. Disks and processors take no time.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass

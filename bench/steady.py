@@ -5,8 +5,6 @@ or a follower too busy to listen. The memory of the nodes before and after is sh
 after any election or failed put.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

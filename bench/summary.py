@@ -4,8 +4,6 @@
 or machine have a table of their own, because only ratios can be compared between them.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The same input always gives the same text, so the figures can be compared and ch
 axis is drawn at its end.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@
 All processes of a machine have the same monotonic clock, whatever network they are in.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

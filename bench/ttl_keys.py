@@ -3,8 +3,6 @@
 Run as `python -m bench.ttl_keys`. The keys all end within about a second, beside a lock whose holder is gone.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

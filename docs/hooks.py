@@ -1,7 +1,5 @@
 """What the site shows differently than a forge does; mkdocs.yml names this file."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A counter on three replicas, all in this process: python examples/counter.py"""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from actors import MemoryNetwork

@@ -3,8 +3,6 @@
 Everything runs in one thread, in simulated time: python examples/replicated_log.py
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from raft import BaseStateMachine, Command, Restorer, WholeRestorer

@@ -5,8 +5,6 @@
 `raft.storage_contract` checks that a storage keeps its promises.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from zlib import crc32

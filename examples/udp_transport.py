@@ -3,8 +3,6 @@
 Each frame is one UDP datagram. Nothing is encrypted or authenticated, so it suits only a trusted network.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 import tempfile

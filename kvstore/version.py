@@ -1,7 +1,5 @@
 """The version of Assent. A test keeps it equal to the one in setup.cfg."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # Asking the package's metadata instead would load 1.4 MiB of modules into every node.

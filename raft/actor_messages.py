@@ -5,8 +5,6 @@ gateway's number for one client frame of `count` requests. Every message about t
 no actor has to look anything up by log index. None of these types is accepted from another node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -3,8 +3,6 @@
 Owns the storage and the transport. Knows nothing of threads, or of the program's requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace

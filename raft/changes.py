@@ -4,8 +4,6 @@ Pure: a verb and the configuration in force give a target, or a refusal that say
 then decides whether it can change to the target now (raft/core/reconfiguration.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -11,8 +11,6 @@ living leader at the same moment, another node may lead. A leader without power 
 connection; there the election timeout counts.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from math import ceil

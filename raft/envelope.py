@@ -3,8 +3,6 @@
 A body without the mark is a bare command, so logs of earlier releases and envelopes can follow each other.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final

@@ -3,17 +3,13 @@
 A fenced node never serves again. The mark is never removed; an implementation of `Fence` stores it.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from raft.core.entries import Index, Recovered
 from raft.core.ready import Forgotten
 from raft.state_machine import Restorable
 from raft.storage import Storage, restored_index
-
-if TYPE_CHECKING:
-    from raft.core import Core
+lazy from raft.core import Core
 
 
 class FenceMark(NamedTuple):

@@ -15,8 +15,6 @@ The cost: two nodes need four connections, and an answered heartbeat does not pr
 arrived, so the leader asks separately what a follower has received.
 """
 
-from __future__ import annotations
-
 from actors import Codec
 from raft.actor_messages import LOCAL_MESSAGES
 from raft.core.entries import EntryBatch

@@ -6,8 +6,6 @@ calls give the same history.
 
 # May know replicas and the network in memory.
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, Self, cast, overload

@@ -10,8 +10,6 @@ requests to it.
 
 # May know threads, and everything else in `raft`.
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

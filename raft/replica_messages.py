@@ -1,7 +1,5 @@
 """What replicas of the library tell each other about members. The service sends none of it. Data only."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -4,8 +4,6 @@ client.
 May know the core's values. A snapshot travels in slices within a node, and in chunks between nodes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 # Length of a slice, unless it is the last one or the state machine ends it earlier. Encoding a slice from

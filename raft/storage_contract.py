@@ -11,8 +11,6 @@ They play a kill by dropping a storage without close(), so expect a ResourceWarn
 The checks cannot cut the power. Your design must ensure that synced data survives that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raft.core.crc import crc32

@@ -1,19 +1,15 @@
 """For all tests: Ctrl-C works in them, and in what they start. Fixtures for tests of several folders."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import hypothesis
 import pytest
 
-if TYPE_CHECKING:
-    from tests.harness.client_clock import ClientClock
+lazy from tests.harness.client_clock import ClientClock
 
 # A shell ignores SIGINT for what a script runs in the background, and that is inherited.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -81,8 +77,6 @@ def sighup() -> Iterator[None]:
 @pytest.fixture
 def client_clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[ClientClock]:
     """Keeps a stall of the machine from using up the deadline of a call."""
-    from tests.harness.client_clock import ClientClock  # here, because most tests need no client
-
     clock = ClientClock(monkeypatch)
     yield clock
     assert not clock.has_given_up(), "the clock stood for an answer that never came"

@@ -1,7 +1,5 @@
 """An address of this machine at which nobody listens, and nobody else can begin to."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

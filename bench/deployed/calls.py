@@ -3,8 +3,6 @@
 The exit code is 1 if a call takes so much longer than on etcd that it probably waits for a timer.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

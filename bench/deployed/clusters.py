@@ -3,8 +3,6 @@
 Knows the command lines of both. Every setting that is not an address or a file keeps its default.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -5,8 +5,6 @@ gets a new cluster, and only one cluster runs at a time. The exit code is 1 if a
 on Assent comes to harm. bench/README.md has the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

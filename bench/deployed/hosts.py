@@ -4,8 +4,6 @@ The lab's hosts do not fit a benchmark, because a Python program forwards their 
 no name. It lasts as long as its processes, and they end with this program, even if that is killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

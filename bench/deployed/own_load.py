@@ -3,8 +3,6 @@
 It imports only `kvstore.client`, so that the Python of another checkout can run it with that client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

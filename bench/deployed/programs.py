@@ -4,8 +4,6 @@
 that this machine's apt uses, needs no root, and changes none of the machine's sources or packages.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -6,8 +6,6 @@ comments. A part that the runs did not measure keeps its figures. A fleet's roun
 file of `python -m bench.deployed.fleet` is enough.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a run has measured, and its file. The file keeps the figures of every round."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from dataclasses import asdict, dataclass, field, replace

@@ -1,7 +1,5 @@
 """What is measured: each row of the tables compares two trials. Data only."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 

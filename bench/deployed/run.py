@@ -6,8 +6,6 @@ single gets, and hardly Assent's. Each round has new clusters. What this machine
 result says so. The exit code is 1 if a goal is missed or an operation has failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

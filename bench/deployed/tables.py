@@ -1,7 +1,5 @@
 """Turns results into tables of Markdown. A row shows the round or run with the median ratio."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from statistics import median
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs one trial on a cluster: starts its load programs, and takes figures while they are in full swing."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

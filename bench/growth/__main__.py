@@ -4,8 +4,6 @@ Both sides run at once on the loopback interface, and rest in the same seconds. 
 grows beyond its bound in AXES, or if a client fails or loses anything. bench/README.md has the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The load through Assent's client, with the orders of growth.go. Another checkout's Python can run it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

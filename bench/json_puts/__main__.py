@@ -3,8 +3,6 @@
 `--rows 'put, 64.*session'` selects the rows whose "WORK, WAY" matches, and the Python client's beside them.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import re

@@ -3,8 +3,6 @@
 Each writer or contender is a forked process with a client of its own.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import multiprocessing

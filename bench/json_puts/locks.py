@@ -1,7 +1,5 @@
 """The operation `lock` from bare sockets: its cost beside the Python client's lock, and idle waiters."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """What the measurements of JSON share: the nodes' processor time, and a bare socket. Needs Linux."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Bursts of puts or gets, from the Python client or from one DEALER that sends JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """The recipes from a bare socket. All callers share one counter, limit, queue or semaphore."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Callable

@@ -11,8 +11,6 @@ logs stay in build/large/.
 `--short --shapes 1k 40k 400k --scales 0.1` shows only writes and backups, with stores of 200 MiB.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import shutil

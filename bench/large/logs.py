@@ -1,7 +1,5 @@
 """Reads the long turns and the causes of elections from the logs of nodes that ran as timed_node.py."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """One life of a large store: it is filled, overwritten, restarted, saved, rebuilt and thinned out."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Both have their defaults, except that etcd has a larger quota and Assent has etcd's election timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -4,12 +4,12 @@ The node's own histogram has only the time on the clock, which on a shared machi
 processes than about the node. This module imports nothing from `bench`, so that it also runs other checkouts.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time
 from typing import Any
+
+lazy from actors import System
 
 LONG_TURN_SECONDS = 0.1
 LOGGED_SECONDS = float(os.environ.get("LOGGED_TURN_SECONDS", LONG_TURN_SECONDS))
@@ -25,7 +25,6 @@ def time_turns() -> None:
         synced_seconds += time.monotonic() - began_at
 
     os.fdatasync = timed_sync  # type: ignore[assignment]
-    from actors import System
 
     turn, log = System.turn, logging.getLogger("assent.bench")
 

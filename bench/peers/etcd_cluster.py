@@ -7,8 +7,6 @@ By hand: `python -m bench.peers.etcd_cluster` starts a cluster, prints the leade
 Ctrl-C.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

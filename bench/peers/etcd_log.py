@@ -1,7 +1,5 @@
 """Lengthens the log of etcd without changing its keys. Needs h2load, of the package nghttp2-client."""
 
-from __future__ import annotations
-
 import shutil
 import struct
 import subprocess

@@ -6,8 +6,6 @@
 It ends with exit code 1 if a ratio misses its goal.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """Lets programs repeat one step of a recipe on one name. Each is a process with one thread and one client."""
 
-from __future__ import annotations
-
 import multiprocessing
 import time
 from concurrent.futures import ProcessPoolExecutor

@@ -1,7 +1,5 @@
 """A step of a recipe beside very many jobs, busy workers or other limits, and beside none."""
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import time

@@ -1,7 +1,5 @@
 """Three servers of each service on loopback, which sync every write, and one step of each recipe on them."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys
@@ -15,6 +13,7 @@ from typing import Any, ClassVar, Final
 from uuid import uuid4
 
 import psutil
+lazy from kazoo.client import KazooClient
 
 from assentd import Client, Counter, Queue, RateLimit, Semaphore
 from kvstore.testing.ports import free_ports
@@ -134,7 +133,6 @@ class ZooKeeper(Service):
             self.commands.append(["java", "-Xmx512m", "-cp", str(ZOOKEEPER_JAR), main, str(data / "zoo.cfg")])
 
     def connect(self) -> Any:
-        from kazoo.client import KazooClient
 
         logging.getLogger("kazoo").setLevel(logging.CRITICAL)
         patient = {"max_tries": -1}  # by default, an addition that collides fails

@@ -7,8 +7,6 @@ Workers drain a backlog, and note when each job begins. The rate is that of the 
 ends with exit code 1 if a ratio misses its goal.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import statistics

@@ -1,7 +1,5 @@
 """A worker: `asyncio|threads ENDPOINTS CONCURRENCY MOST_MS`. It prints when each job began."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

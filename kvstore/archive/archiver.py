@@ -4,8 +4,6 @@ The archiver applies no entry, and holds at most one log file in memory. Its onl
 index, which it reads from the files. So it may be killed at any moment.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress

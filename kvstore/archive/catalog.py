@@ -12,8 +12,6 @@ they do (`overlaps.py`). A *span* is a base and all that follows it without a ho
 restored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta

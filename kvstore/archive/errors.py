@@ -1,7 +1,5 @@
 """What can be wrong with an archive. Each message says what to do."""
 
-from __future__ import annotations
-
 from kvstore.errors import AssentError
 
 

@@ -1,7 +1,5 @@
 """Tells the cluster of an archive, so that the nodes miss it when its archiver or its checks stop."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable

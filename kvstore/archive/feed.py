@@ -1,7 +1,5 @@
 """What an archiver asks of the nodes. Knows the blocking client, and nothing of files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

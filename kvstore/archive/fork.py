@@ -8,8 +8,6 @@ is level with the archive does continue it. If both logs then go on, nothing tel
 archive is *disputed*: no archiver writes it, and its newest moment is not restored, until a person chooses.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from hashlib import sha256

@@ -5,8 +5,6 @@ needless, and no later file makes such a file needed again. So several keepers m
 It compares the files that overlap before it deletes or merges any, because they alone may show a fork.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress

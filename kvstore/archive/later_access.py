@@ -5,8 +5,6 @@ between a user and its role, stays. Of a replaced password neither version works
 and an intruder may have set the new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple

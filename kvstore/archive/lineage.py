@@ -9,8 +9,6 @@ decides the order. `newest` tells a folder that has lost its bases from one that
 `succession.py` writes all this.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

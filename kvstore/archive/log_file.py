@@ -12,8 +12,6 @@
 Blocks may overlap, but leave no entry out. So log files are merged without unpacking a block.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from array import array

@@ -4,8 +4,6 @@ Two archivers of one cluster write the same entries. Nodes on a copy of the disk
 the same terms, so only the entries themselves show that an archive has got two pasts.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable
 from math import inf

@@ -9,8 +9,6 @@ that field.
 The id alone does not tell. Nodes that lose all their disks found a cluster with the same id again.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Only yields bytes, in blocks of a bounded size. The names in a zip or tar serve messages, and never as paths.
 """
 
-from __future__ import annotations
-
 import tarfile
 import zipfile
 import zlib

@@ -3,8 +3,6 @@
 So an archiver that is started without the options of the last one deletes no more than that one did.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final, NamedTuple

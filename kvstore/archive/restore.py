@@ -6,8 +6,6 @@ Comparing moments also finds removals within a gap, and is not misled by attempt
 For the same reason, a login of etcd's clients that any of these ends asks for is switched on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Which backups are kept, and which log files are merged. Pure: it is given a catalog and the time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from datetime import datetime
 from typing import Final, NamedTuple

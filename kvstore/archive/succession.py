@@ -4,8 +4,6 @@ A cluster is admitted only if it replaces the archive's newest one. So the clust
 (`lineage.py`), unless two of them run side by side. That is noted, and a person decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final

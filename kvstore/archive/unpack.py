@@ -4,8 +4,6 @@ The reader of snapshots needs a plain file, so such a backup is copied to a temp
 is something else gets a message that says what it is, and is not called damaged.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -11,8 +11,6 @@ Knows pages and buckets, and nothing of what etcd puts into them. All numbers ar
 Only one page is in memory at a time, and none is read twice. So a cycle is an error, and no endless walk.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator

@@ -13,14 +13,14 @@ Each message also authenticates all fields before the first. So no file can be c
 label without the key.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import blake2b
 from io import BytesIO
 from typing import IO, Any, Final
+
+lazy from nacl.exceptions import CryptoError
 
 from kvstore.errors import AssentError
 
@@ -130,8 +130,6 @@ def decrypted(file: IO[bytes], key: EncryptionKey, label: str | None = None) -> 
 
     With a `label`, the file must have been encrypted under it.
     """
-    from nacl.exceptions import CryptoError
-
     sodium, state = _sodium(), _sodium().crypto_secretstream_xchacha20poly1305_state()
     header = _read_header(file, key, label)
     sodium.crypto_secretstream_xchacha20poly1305_init_pull(

@@ -5,8 +5,6 @@ Users and roles become what the etcd proxy would have made of them. The history 
 compacted at its revision.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 Each command that takes a backup comes through here, so all of them take the same files.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager

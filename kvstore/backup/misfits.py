@@ -3,8 +3,6 @@
 May know: the limits. Knows neither files nor a running etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

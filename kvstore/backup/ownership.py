@@ -1,7 +1,5 @@
 """Gives the node's user what root has made in a data directory. Knows only paths and their owners."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ An intact file may have content that the store cannot restore. So every snapshot
 a start, on a follower that received one, and in memory, for commands that only look at it.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -7,8 +7,6 @@ The directory gets the file's state, with a flag that makes the new cluster bump
 serves. All members write the same bytes.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

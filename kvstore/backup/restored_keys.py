@@ -4,8 +4,6 @@ May know: the inside of a state machine that no node runs yet. What is put here 
 part of the snapshot, and so of the new cluster's id: members that were amended differently do not mix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from kvstore.state_machine.state_machine import StoreMachine

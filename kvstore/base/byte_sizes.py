@@ -1,7 +1,5 @@
 """Sizes as people write them, such as "500" or "64KiB", for commands and the web UI. Depends on nothing."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _BYTES: Final = {"": 1, "b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9} | {

@@ -3,8 +3,6 @@
 Imports nothing. `kvstore.protocol` re-exports these names. docs/protocol.md describes them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 PROTOCOL_VERSION: Final = 1

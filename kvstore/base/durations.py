@@ -1,12 +1,8 @@
 """Durations as people write them, such as "30s", "1h30m" or "2 weeks", for clients, nodes and commands."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from datetime import timedelta
+from typing import Final
+lazy from datetime import timedelta
 
 UNITS: Final = {"day": 86_400, "hour": 3600, "minute": 60, "second": 1}
 _SECONDS: Final = {

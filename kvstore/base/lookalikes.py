@@ -4,8 +4,6 @@ Web pages and word processors put such characters in. No format takes a no-break
 quote: they would become part of a name or value. Text in plain quotes may have them. Pure.
 """
 
-from __future__ import annotations
-
 import re
 
 _SPACE = "[\x1c-\x1f\x85\xa0\u1680\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ufeff]"

@@ -1,7 +1,5 @@
 """Counts in messages."""
 
-from __future__ import annotations
-
 
 def counted(count: int, noun: str) -> str:
     """A number with its noun, as in "1 lease" and "2 leases"."""

@@ -1,7 +1,5 @@
 """Bounds the dotted names of a TOML text. tomllib needs memory by the square of a name's parts. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 Escapes are written as in Python: `\\n`, `\\x1b`, `\\u202e`. A byte that is not UTF-8 is written like `\\xff`.
 """
 
-from __future__ import annotations
-
 import re
 
 # Besides the controls of ASCII: those of Latin-1, marks that turn text around, characters that show nothing,

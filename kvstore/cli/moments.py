@@ -1,12 +1,11 @@
 """The options that name a moment or a message. `times` is imported only if one is given."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from datetime import UTC, datetime
 
 import click
 
@@ -15,11 +14,8 @@ from kvstore.cli import output
 from kvstore.cli.params import POSITIVE
 from kvstore.errors import Compacted, FutureRevision
 from kvstore.system.this_system import text_of
-
-if TYPE_CHECKING:
-    from datetime import datetime
-
-    from kvstore.client import Client
+lazy from kvstore.cli.times import parse_time
+lazy from kvstore.client import Client
 
 
 class Moment(click.types.StringParamType):
@@ -30,9 +26,6 @@ class Moment(click.types.StringParamType):
         self._may_be_revision, self._is_start = may_be_revision, is_start
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from datetime import UTC, datetime
-
-        from kvstore.cli.times import parse_time
 
         if re.fullmatch(r"[0-9]+", value.strip()):
             if not self._may_be_revision:

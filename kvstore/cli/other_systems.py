@@ -1,13 +1,12 @@
 """What the command line refuses on Windows. May know: the names of subcommands and of their parameters."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 
 import click
 
 from kvstore.system.this_system import require_posix
+lazy from kvstore.cli.exit_codes import BadKey
 
 # They serve, need signals, or work on the files of a node or of an archive.
 NEED_POSIX = frozenset(
@@ -45,8 +44,6 @@ class _TypedText(click.types.StringParamType):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         text = super().convert(value, param, ctx)
         if re.search(_REWRITTEN, text):
-            from kvstore.cli.exit_codes import BadKey
-
             raise BadKey(
                 f"Git Bash seems to have made a file name of an argument: {text}. Run `{_STOP_REWRITING}`"
             )

@@ -3,17 +3,16 @@
 May know click and the bounds of the protocol.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from kvstore.base.codes import MAX_INTEGER
-
-if TYPE_CHECKING:
-    from kvstore.protocol.endpoints import Endpoint
+lazy from kvstore.base.byte_sizes import parse_size
+lazy from kvstore.base.durations import parse_duration, seconds_of
+lazy from kvstore.protocol.endpoints import Endpoint, parse_endpoint
+lazy from kvstore.system.durable_files import is_missing
 
 
 class WholeNumber(click.types.IntParamType):
@@ -46,7 +45,6 @@ class Size(WholeNumber):
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from kvstore.base.byte_sizes import parse_size
 
         try:
             return super().convert(parse_size(str(value)), param, ctx)
@@ -62,7 +60,6 @@ class Duration(click.types.IntParamType):
     _most_days = 99_999_999
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from kvstore.base.durations import parse_duration
 
         if isinstance(value, int):
             return value
@@ -90,7 +87,6 @@ class Place(click.Path):
         super().__init__(path_type=Path, **path_options)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from kvstore.system.durable_files import is_missing
 
         try:
             if (self.exists or self.writable) and value != "-":
@@ -123,7 +119,6 @@ class Seconds(click.types.FloatParamType):
         self._least, self._most = least, most
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        from kvstore.base.durations import seconds_of
 
         try:
             number = float(seconds_of(value))
@@ -140,8 +135,6 @@ class Seconds(click.types.FloatParamType):
 
 def parse_address(ctx: click.Context, parameter: click.Parameter, value: str) -> Endpoint:
     """The callback of an option that says where a server listens: HOST:PORT."""
-    from kvstore.protocol.endpoints import parse_endpoint
-
     try:
         return parse_endpoint(f"tcp://{value}")
     except ValueError as error:

@@ -1,9 +1,8 @@
 """A line on standard error that says what a command does and for how long, if that is a terminal."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
+lazy import threading
 
 import click
 
@@ -26,8 +25,6 @@ class Progress:
 
     def __enter__(self) -> Progress:
         if sys.stderr.isatty():
-            import threading  # which short commands need not load
-
             done = threading.Event()
             thread = threading.Thread(target=self._show, args=[self._pause or done.wait], daemon=True)
             thread.start()

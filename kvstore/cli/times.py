@@ -4,8 +4,6 @@ The caller says what time it is. A time without an offset is in `zone`, where No
 Nothing is guessed: text that may mean two moments raises a ValueError, which says what to write instead.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import Final

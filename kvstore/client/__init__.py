@@ -18,8 +18,6 @@ Their methods return the other classes here. Each error of Assent is an `AssentE
 # Apart from errors and the common results, each name is imported when it is first used, so that a program
 # loads only the client that it uses, and a short command starts quickly.
 
-from __future__ import annotations
-
 from kvstore.client.errors import (
     ClusterMismatch,
     ConditionFailed,

@@ -4,12 +4,11 @@ May know: nothing but values. Nothing here is called for arguments that are righ
 made.
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Final
+lazy from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 
 from kvstore.base.durations import seconds_of
 
@@ -46,7 +45,6 @@ def check_function(name: str, function: Callable[..., object] | None, *, may_be_
         return
     if not callable(function):
         raise TypeError(wrong(name, function, "a function"))
-    from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction  # slow to load
 
     bodies = function, type(function).__call__
     if any(map(isgeneratorfunction, bodies)) or any(map(isasyncgenfunction, bodies)):

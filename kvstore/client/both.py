@@ -16,8 +16,6 @@ The first five only tell this to type checkers, and return the function itself, 
 a method must return its result without looking at it. Work that needs a result belongs in steps.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Mapping
 from typing import (

@@ -4,11 +4,10 @@ May know: functions and the running event loop. An exception is logged with the 
 client goes on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
+lazy from asyncio import get_running_loop
 
 from kvstore.client.logger import client_log
 
@@ -53,8 +52,6 @@ def start_callback(failure: str, function: Callable[..., object] | None, *argume
 def await_later(failure: str, result: object) -> None:
     """Awaits the result of a callback in a task of its own, if it is a coroutine."""
     if isinstance(result, Coroutine):
-        from asyncio import get_running_loop
-
         _tasks.add(task := get_running_loop().create_task(_awaited(failure, result), name="assent-callback"))
         task.add_done_callback(_tasks.discard)
 

@@ -7,8 +7,6 @@ stop wherever they are. A process that uses no client any more only marks those 
 A host such as uWSGI forks in C, without Python's hooks. So each call and each read begins with notice_fork().
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

@@ -3,13 +3,7 @@
 `logging` is loaded with the first message, because loading it takes longer than a short command.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from logging import Logger
-
+lazy from logging import Logger, getLogger
 
 # The command line sets this, because it tells of losses in its own words. Its servers have handlers.
 losses_need_handler = False
@@ -18,7 +12,6 @@ quiet_outage_seconds = 0.0
 
 
 def client_log() -> Logger:
-    from logging import getLogger
 
     return getLogger("assent.client")
 

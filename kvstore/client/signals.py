@@ -4,8 +4,6 @@ May know: tasks, exceptions and their tracebacks. Python runs a signal's handler
 thread is doing, and with asyncio that can be a job or a callback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import signal

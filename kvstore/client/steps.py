@@ -9,16 +9,13 @@ A `Call` is a step as well. It has the timeout that was given to run(), and goes
 one.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-if TYPE_CHECKING:
-    from kvstore.client.arguments import Seconds
-    from kvstore.client.ops.call import Call
-    from kvstore.client.results import WatchBatch
+lazy from kvstore.client.arguments import Seconds
+lazy from kvstore.client.ops.call import Call
+lazy from kvstore.client.results import WatchBatch
 
 FOREVER: Final = 1e9  # seconds; not every event loop takes infinity
 AGAIN_SECONDS: Final = 1.0  # how long a wait for a change pauses if no node has room for its watch

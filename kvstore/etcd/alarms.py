@@ -4,8 +4,6 @@ As in etcd, NOSPACE then refuses writes that would grow the store, and CORRUPT r
 cluster's own alarms are not handled here: its nodes refuse writes themselves.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any, Final

@@ -4,8 +4,6 @@ A node sees only the proxy's connection, and the user of each request. The addre
 proxy's own limits are known here alone. An idle proxy sends nothing.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping
 from time import monotonic

@@ -4,8 +4,6 @@ Several processes may share the port, and any of them may be asked. So the count
 Each process writes a row of its own, and reads the sum of all.
 """
 
-from __future__ import annotations
-
 import mmap
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -13,8 +13,6 @@ A shared watch that carries far more events than its watches want is closed, and
 own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator

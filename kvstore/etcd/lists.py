@@ -5,8 +5,6 @@ its mod_revision name one value forever. So a kept record cannot be stale: it is
 all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import chain
 from operator import attrgetter

@@ -5,8 +5,6 @@ local answer is checked. If it is too old, the read is repeated: at that node if
 no leader, and otherwise as a linearizable one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -5,8 +5,6 @@ a row, or clients that poll would starve the long ones. Among later pages, the r
 first, so that one long list ends after the other and not all at the deadline.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

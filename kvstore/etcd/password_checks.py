@@ -8,8 +8,6 @@ That must not make guessing faster. So the checks of one name run one after the 
 with the remembered password only when it will cost a hash if it is wrong.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import secrets

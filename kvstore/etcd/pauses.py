@@ -4,8 +4,6 @@ A pause begins when the whole fan-out is over. If each watch counted from its ow
 would use up the pause, and leave the proxy no time for the writes that are to fill the next message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from time import monotonic
 from typing import Final

@@ -6,8 +6,6 @@ while its user has one at the cluster, and leaves with all that have come by the
 few requests a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable

@@ -7,8 +7,6 @@ answered in the last moment. So the window hinders only a caller whose calls wou
 A caller that a node refuses as overloaded backs off by itself, and the others go on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

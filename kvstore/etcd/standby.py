@@ -1,7 +1,5 @@
 """While no client is connected, a proxy does its periodic work only every three seconds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress

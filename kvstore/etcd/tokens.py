@@ -9,8 +9,6 @@ Seals follow the name, in characters that Base64 skips.
 Knows neither clock nor cluster.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from base64 import urlsafe_b64decode, urlsafe_b64encode

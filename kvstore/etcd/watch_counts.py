@@ -4,8 +4,6 @@ A node sees only the proxy's streams, and grants a proxy more than a single user
 bound here is the reserve for the others.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -4,8 +4,6 @@ Writes to the logger `assent.audit`. Knows names of keys, commands and encoded r
 A client can cause refusals at no cost, so only some of them are written, and the others are counted.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import Any, Final

@@ -5,22 +5,18 @@ tenant has its own queue of writes and a share of each limit. A *caller* is one 
 whom the connection of an etcd proxy acts.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from actors.envelopes import split_envelope
 from actors.outflow import Outflow
 from kvstore.base.codes import TAG_BYTES, USER_TAG
 from kvstore.protocol.clients import ClientLoad, Program
 from kvstore.protocol.limits import NO_USER, Bound
-
-if TYPE_CHECKING:
-    from kvstore.gateway.allowed_public_keys import KnownKeys
-    from kvstore.gateway.throttle import Throttle
+lazy from kvstore.gateway.allowed_public_keys import KnownKeys
+lazy from kvstore.gateway.throttle import Throttle
 
 KEY_NUMBER_BYTES: Final = TAG_BYTES - len(USER_TAG)
 PERIOD_SECONDS: Final = 1.0

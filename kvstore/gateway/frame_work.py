@@ -1,7 +1,5 @@
 """Tells the transport which frames cost more than their size says, so that a turn takes fewer of them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.base.codes import VERSION_BYTE, WAIT

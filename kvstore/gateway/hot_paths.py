@@ -4,8 +4,6 @@ Knows how a body begins; the time is passed in. A sample is kept as it came, and
 asks. The more requests there are, the fewer of them are taken, so the cost and the memory are bounded.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import Final
 

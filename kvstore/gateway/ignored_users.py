@@ -3,8 +3,6 @@
 That happens if an encrypted node is started without --keys. Knows no sockets; the time is passed in.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from math import inf

@@ -4,8 +4,6 @@ Replication and the applier add theirs. Knows the fields of the status, the coun
 no clock.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, Final

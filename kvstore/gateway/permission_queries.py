@@ -4,8 +4,6 @@ Knows tags, rights and the messages for reads; keeps only what waits for an answ
 is root's, and begins at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

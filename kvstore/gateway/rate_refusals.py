@@ -3,8 +3,6 @@
 A RATE that the read does not refuse goes on as the write that it is, behind those that came meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from itertools import groupby

@@ -8,8 +8,6 @@ Messages between nodes may be lost. Both ends number theirs, and a gap ends the 
 had broken. Nothing is ever sent again: only the client knows whether that is safe.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass

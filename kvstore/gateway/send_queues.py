@@ -7,8 +7,6 @@ used up, and a client that reads is served by a full node, too. `unread_replies.
 Refusals take memory, too. With the last memory, a connection that takes nothing is therefore ended.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.gateway.callers import Caller

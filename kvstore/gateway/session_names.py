@@ -3,8 +3,6 @@
 Knows callers, and the first bytes of a write. The name goes into the log once for each session and leader.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgpack

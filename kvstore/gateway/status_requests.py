@@ -1,7 +1,5 @@
 """STATUS and METRICS: gathers the fields of all actors, and hides names from those who may not see them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

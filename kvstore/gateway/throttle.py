@@ -4,8 +4,6 @@ Pure: the time is passed in. A user may be one second ahead of its rates. The by
 is sent, so a large one delays the next requests.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

@@ -12,8 +12,6 @@ Each envelope on a connection has request ids of its own, and so confirms only i
 when a client behind a proxy has gone, so the replies to a silent envelope count as read, too.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable
 from typing import Final

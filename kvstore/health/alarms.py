@@ -1,13 +1,10 @@
 """Merges the alarms that the nodes of a cluster report."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from kvstore.client import Alarm
+lazy from kvstore.client import Alarm
 
 type Key = tuple[str, str]  # the name and the subject of an alarm
 

@@ -4,11 +4,9 @@ Pure: reads the answers of the nodes, and sends no request. Each check yields a 
 judge.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.health import doctor_setup, doctor_time
 from kvstore.health.alarms import ToldAlarm, merged
@@ -17,9 +15,7 @@ from kvstore.health.findings import Finding, findings, stranger_remedy
 from kvstore.health.repairs import remarks
 from kvstore.protocol.metric_names import BOUNDS_SECONDS
 from kvstore.protocol.remedies import REMEDIES, remedy_name
-
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+lazy from kvstore.client import ClusterMismatch, KeyRefused, NodeStatus
 
 MAX_LAG_ENTRIES: Final = 10_000  # a node further behind may need a snapshot, as logs keep no more
 MAX_SYNC_SECONDS: Final = 0.1
@@ -94,7 +90,6 @@ def _mounted(names: Iterable[str]) -> str:
 
 
 def _endpoints(cluster: SeenCluster) -> Iterator[CheckResult]:
-    from kvstore.client import ClusterMismatch, KeyRefused
 
     answering = [status.node for status in cluster.statuses]
     members = {name for status in cluster.statuses for name in status.members}
@@ -236,7 +231,6 @@ def _absence(finding: Finding, status: NodeStatus, cluster: SeenCluster) -> Abse
 
 
 def _quorum(cluster: SeenCluster, absent: Mapping[str, Absence]) -> Iterator[CheckResult]:
-    from kvstore.client import ClusterMismatch
 
     newest = cluster.newest
     voters = {name for name, role in newest.members.items() if role == "voter"}

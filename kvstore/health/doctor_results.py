@@ -1,15 +1,11 @@
 """What the checks of `assent doctor` are given, and what they say."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvstore.health.findings import newest_of
-
-if TYPE_CHECKING:
-    from kvstore.client import KeptPath, NodeStatus
-    from kvstore.errors import AssentError
+lazy from kvstore.client import ClusterMismatch, KeptPath, KeyRefused, NodeStatus
+lazy from kvstore.errors import AssentError
 
 OK: Final = "ok"
 WARNING: Final = "warning"
@@ -39,8 +35,6 @@ class AskedNode(NamedTuple):
     @property
     def is_silent(self) -> bool:
         """True if the node sent no answer at all, not even a refusal of this client."""
-        from kvstore.client import ClusterMismatch, KeyRefused
-
         return self.error is not None and not isinstance(self.error, ClusterMismatch | KeyRefused)
 
 

@@ -1,7 +1,5 @@
 """The checks of `assent doctor` for what an operator has left unfinished. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvstore.health.doctor_results import WARNING, CheckResult, SeenCluster, listed

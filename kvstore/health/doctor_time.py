@@ -1,7 +1,5 @@
 """The checks of `assent doctor` that concern time: clocks, history, and the ages of rebuilds and archives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

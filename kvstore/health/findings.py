@@ -4,15 +4,11 @@
 been silent, and decides how soon a finding is worth showing. Pure: knows the client's types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvstore.base.codes import BEHIND_TEXT
-
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+lazy from kvstore.client import NodeStatus
 
 # Reasons for a node to stop serving that only an operator can resolve.
 DISPUTES: Final = ("contradicted", "displaced")

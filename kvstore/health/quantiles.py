@@ -1,7 +1,5 @@
 """Reads the histograms that nodes report."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,8 +1,6 @@
 """What a cluster with seeds has done by itself or waits for, in sentences for `status`, `doctor` and a
 purge."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@
 nodes, and /metrics/jobs about the schedules and queues of the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

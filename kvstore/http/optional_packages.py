@@ -1,7 +1,5 @@
 """The packages that only `assent http` needs: the extra `http` of the distribution."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from typing import Final
 

@@ -1,22 +1,17 @@
 """Runs the application behind a socket. Time and memory for each client are bounded."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import uvicorn
 from uvicorn.protocols.http.h11_impl import H11Protocol
+lazy from starlette.types import ASGIApp
 
 from kvstore.process.proxies import forms_of
-
-if TYPE_CHECKING:
-    from starlette.types import ASGIApp
-
-    from kvstore.process.tls import Certificate
+lazy from kvstore.process.tls import Certificate
 
 MAX_CONNECTIONS: Final = 256
 MAX_SECONDS: Final = 30.0  # from one answer on a connection to the end of the next one

@@ -9,8 +9,6 @@ does only what it must.
 - A request counts as completed only when its own result came and is right.
 """
 
-from __future__ import annotations
-
 import random
 import select
 import time
@@ -19,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 import zmq
 
@@ -29,9 +27,7 @@ from kvstore.client.engine.credentials import encrypt
 from kvstore.client.engine.hosts import connect, numeric_endpoint
 from kvstore.loadgen.status import node_statuses
 from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
-
-if TYPE_CHECKING:
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.system.key_files import ClientKeys
 
 type LoadKind = Literal["put", "get", "local-get"]
 KINDS: Final[tuple[LoadKind, ...]] = ("put", "get", "local-get")

@@ -3,22 +3,18 @@
 May know: ZeroMQ and the client protocol. For tools that look at a cluster from outside.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, closing, suppress
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import zmq
 
 from kvstore import protocol
 from kvstore.client.engine.credentials import encrypt
 from kvstore.client.engine.hosts import connect, numeric_endpoint
-
-if TYPE_CHECKING:
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.system.key_files import ClientKeys
 
 STATUS_SECONDS: Final = 0.5
 

@@ -4,8 +4,6 @@ May know: the client protocol; no socket and no clock. `generator.py` gives each
 so that a wrong answer is never counted as a fast one.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice

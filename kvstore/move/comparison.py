@@ -4,8 +4,6 @@ Knows no store. It keeps keys and the hashes of values in a temporary database t
 so a store of any size needs a few megabytes of memory.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections.abc import Iterable, Iterator

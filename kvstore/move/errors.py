@@ -1,7 +1,5 @@
 """Why a move ends without two equal stores."""
 
-from __future__ import annotations
-
 from kvstore.errors import AssentError
 
 

@@ -1,7 +1,5 @@
 """How to reach an etcd and log in there. Knows the environment, and calls nobody."""
 
-from __future__ import annotations
-
 import ipaddress
 import urllib.request
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Speaks to the JSON gateway that etcd has at its client port since version 3.4. Knows nothing of Assent.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

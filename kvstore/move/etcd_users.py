@@ -4,8 +4,6 @@ Knows users as the protocol has them, and etcd's gateway. In etcd only roles hav
 others. So a role gets all the rights that it inherits, and a user's own rights become the role `user:NAME`.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

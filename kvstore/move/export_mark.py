@@ -3,8 +3,6 @@
 Knows etcd's gateway. The role has no rights and says everything in its name, so no client sees a further key.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ then, such a key may be *parked*: attached to a special lease that outlasts any 
 from the target's own keys, also in a later run, so that it is deleted if the source no longer has it.
 """
 
-from __future__ import annotations
-
 import secrets
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

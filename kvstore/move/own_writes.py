@@ -5,14 +5,12 @@ changes no record that lacks it. What others have deleted or revoked leaves no r
 leaves a mark that tells what was here: a role without rights, so that no client sees an additional key.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.base.plural import counted
 from kvstore.errors import PermissionDenied, UserExists, UserNotFound
@@ -22,10 +20,8 @@ from kvstore.move.etcd_users import IMPORT_MARK
 from kvstore.move.mirror import Mirror, is_parking, requests_of, shown
 from kvstore.protocol.users import ROLE
 from kvstore.state_machine.leases import MIN_TTL_SECONDS
-
-if TYPE_CHECKING:
-    from kvstore.move.assent_side import AssentSide
-    from kvstore.move.etcd_side import EtcdSide
+lazy from kvstore.move.assent_side import AssentSide
+lazy from kvstore.move.etcd_side import EtcdSide
 
 _SHOWN: Final = 3  # keys in a message
 _GIVE_UP: Final = "--replace gives that up, and also deletes all keys that etcd does not have"

@@ -5,8 +5,6 @@ missing in the target has run out, and is granted again. Afterwards they do so i
 that has ended must stay so. The stage of a finished move is a fingerprint of the target's leases.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from typing import Final

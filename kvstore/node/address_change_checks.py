@@ -3,8 +3,6 @@
 Knows the core, and addresses with their storage ids. No actors or sockets: the refused node is passed in.
 """
 
-from __future__ import annotations
-
 from kvstore.protocol.admin import (
     endpoints_of,
     is_spare,

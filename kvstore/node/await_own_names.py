@@ -5,13 +5,10 @@ address of this machine, the program could not open its ports. Nor could it tell
 it, in which case a node needs keys.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from actors.host_lookup import (
     NamedEndpoint,
@@ -22,9 +19,7 @@ from actors.host_lookup import (
     network_interfaces,
 )
 from kvstore.base.copyable_error import CopyableError
-
-if TYPE_CHECKING:
-    from kvstore.node.config.settings import NodeSettings
+lazy from kvstore.node.config.settings import NodeSettings, refuse_open_names
 
 log = logging.getLogger("assent.names")
 
@@ -57,8 +52,6 @@ def await_own_names(
     Raises OwnNameUnknown if this takes too long. Raises SettingsError if a name leads to an address where the
     node would need keys.
     """
-    from kvstore.node.config.settings import refuse_open_names  # imported late: saves the other programs 2 MB
-
     endpoints = settings.peer, settings.client, settings.watch
     only_loopback = settings.keys is None and not settings.insecure
     if not await_hosts(endpoints, is_stopping, only_loopback=only_loopback, clock=clock, sleep=sleep):

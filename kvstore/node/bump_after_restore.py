@@ -3,8 +3,6 @@
 Knows the state machine and the time of day. `kvstore/state_machine/numbering.py` explains the bump.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 

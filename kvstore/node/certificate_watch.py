@@ -4,21 +4,17 @@ It follows the files by the same rules as these processes do, so a renewal that 
 thread looks at the files, so that a slow disk holds up no heartbeat.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from actors import Actor, Address
 from kvstore.node.config.settings import NodeSettings
 from kvstore.protocol.remedies import AlarmCause
-
-if TYPE_CHECKING:  # a node without certificates needs no OpenSSL
-    from kvstore.process.tls import Certificate
+lazy from kvstore.process.tls import Certificate, CertificateUnusable
 
 LOOK_SECONDS: Final = 2.0
 DAY_SECONDS: Final = 86_400
@@ -44,8 +40,6 @@ def tls_files(settings: NodeSettings) -> Iterator[TlsFiles]:
 def check_certificates(settings: NodeSettings) -> None:
     """Raises CertificateUnusable for files with which a process would end each time that it is started."""
     for files in tls_files(settings):
-        from kvstore.process.tls import Certificate, CertificateUnusable
-
         try:
             Certificate(*files)
         except CertificateUnusable as error:
@@ -93,7 +87,6 @@ class CertificateWatch(Actor):
         return expiry_causes(self.node, {file: end - time.time() for file, end in self._expiries.items()})
 
     def _watch(self) -> None:
-        from kvstore.process.tls import Certificate, CertificateUnusable
 
         used: dict[TlsFiles, Certificate] = {}
         while not self._is_ending.is_set():

@@ -3,8 +3,6 @@
 Knows the clocks and the history. `kvstore/store/doubts.py` explains what follows from it.
 """
 
-from __future__ import annotations
-
 from kvstore.gateway.cluster.clocks import Clocks
 from kvstore.protocol.history import time_body
 from kvstore.state_machine.state_machine import StoreMachine

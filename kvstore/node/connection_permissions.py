@@ -8,8 +8,6 @@ started. So its owner waits until the gateway has learned of all keys that were 
 connect.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ While the node is down, its port may be given to any program. It may even be giv
 that tries to connect to it. Their connection then leads to itself, and keeps the port.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from pathlib import Path

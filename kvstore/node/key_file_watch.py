@@ -4,8 +4,6 @@ Knows the file and the guard. A thread looks at the file, so that a slow disk ho
 that cannot be used is logged and read again, and meanwhile the node keeps the keys that it has.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

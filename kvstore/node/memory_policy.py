@@ -1,7 +1,5 @@
 """Decides what the store does when memory is short: sweep faster, make entries wait, or make room."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from kvstore.gateway.alarms.memory_alarm import reserve_of, warning_of

@@ -1,7 +1,5 @@
 """The tags of the service's messages, which follow those of raft/message_tags.py."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from actors import (

@@ -1,7 +1,5 @@
 """Carries out the autopilot's steps in the core of a leader. Knows the core, and no actor or clock."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from contextlib import suppress

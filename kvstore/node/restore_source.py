@@ -3,8 +3,6 @@
 Knows archives and backups, and nothing of the node that asks. A call blocks for as long as the storage does.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from io import BytesIO
@@ -35,6 +33,7 @@ from kvstore.system.durable_files import is_missing
 from kvstore.system.key_files import KeyFileUnusable, read_encryption_key
 from raft.disk.snapshot_files import header_in
 from raft.storage import StorageError
+lazy from kvstore.archive.bucket import Bucket
 
 READ_ERRORS: Final = (AssentError, StorageError, KeyFileUnusable, OSError)
 # What file systems and tools put into an empty place. A folder in object storage may have a nameless object.
@@ -62,7 +61,6 @@ def noted_successors(address: str, key_file: Path | None) -> dict[str, str]:
     """
     if not address.startswith(S3):
         return {}
-    from kvstore.archive.bucket import Bucket
 
     try:
         root = with_key(Bucket(address, is_patient=False), located(address, key_file)[1])
@@ -137,8 +135,6 @@ def _of_backup(source: Path | str, key: EncryptionKey | None) -> Source:
         with source.open("rb") as opened:
             head = opened.read(FIRST_BYTES)
     else:
-        from kvstore.archive.bucket import Bucket
-
         folder, _, name = source.rpartition("/")
         head = Bucket(folder, is_patient=False).head(name, FIRST_BYTES)
     if not head:

@@ -4,12 +4,10 @@ Knows what a source is and what the cluster knows of its archives. A thread read
 which hangs holds up no heartbeat.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from actors import Actor, Address
 from kvstore.base.codes import ETCD
@@ -18,9 +16,7 @@ from kvstore.protocol.member_notes import note_of
 from kvstore.protocol.remedies import AlarmCause
 from kvstore.state_machine.state_machine import StoreMachine
 from raft import Configuration
-
-if TYPE_CHECKING:
-    from kvstore.archive.owner import Owner
+lazy from kvstore.archive.owner import Owner
 
 NO_BASE_YET: Final = "it has no base backup yet"
 READ_EVERY_SECONDS: Final = 300.0

@@ -4,8 +4,6 @@ Each message is one datagram to the socket that NOTIFY_SOCKET names. Without thi
 Knows the environment, that socket, and the loop of actors, which feeds the watchdog.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

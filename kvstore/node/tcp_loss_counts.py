@@ -3,8 +3,6 @@
 Knows the files in which Linux counts them. A container has a network of its own, and so counts of its own.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

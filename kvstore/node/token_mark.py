@@ -4,8 +4,6 @@ The id that `assent cluster init` gives to a list of nodes is random, so it cann
 the data directory.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

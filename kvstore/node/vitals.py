@@ -1,7 +1,5 @@
 """The figures of a node for its status: memory, processor time, open files, and data moved aside."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Decides which subscriptions reach the watch hub, by the shares that `Watchers` keeps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from actors.transport import ONE_LEFT

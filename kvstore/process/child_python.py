@@ -1,7 +1,5 @@
 """How Assent starts another Python: with the same Assent, and without the files of the working directory."""
 
-from __future__ import annotations
-
 import os
 import sys
 import sysconfig

@@ -3,8 +3,6 @@
 Knows the variable JOURNAL_STREAM. The journal takes the mark off again, so a line of JSON stays JSON.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Final

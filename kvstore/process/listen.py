@@ -1,7 +1,5 @@
 """Binds the address of a server, once for each process that serves there."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from typing import Final

@@ -5,8 +5,6 @@ pairs; the JSON format splits them into fields again. Only a message's template 
 `key=%s` or `key=%r` becomes one word or one quoted string, whatever it contains.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -5,8 +5,6 @@ resource limits leave, what the machine has available, and what the operator all
 as free, because the system gives it up first.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import resource

@@ -3,8 +3,6 @@
 Knows nothing else of nodes, because the processes beside them use it, too.
 """
 
-from __future__ import annotations
-
 import logging
 import resource
 from contextlib import suppress

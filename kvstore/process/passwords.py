@@ -4,8 +4,6 @@ A hash records its parameters. So later releases can raise the cost of new hashe
 A user that comes from a snapshot of etcd has a hash of bcrypt, until its first login.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Tells whether a node could listen at a port of the loopback address."""
 
-from __future__ import annotations
-
 import socket
 
 

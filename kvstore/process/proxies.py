@@ -1,8 +1,6 @@
 """The addresses of an HTTPS proxy whose headers are believed. A proxy in a container is known only by its
 network, because its address changes."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import Final
 

@@ -3,8 +3,6 @@
 SIGHUP has two meanings: a terminal sends it when it closes, and an operator sends it to reload settings.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -4,8 +4,6 @@ Uses no socket, clock or store, with one exception: `endpoints.py` asks the syst
 to. Other folders import the names of `kvstore.base.codes`, `frames.py` and `unpacking.py` from here.
 """
 
-from __future__ import annotations
-
 from kvstore.base.codes import *  # noqa: F403
 from kvstore.protocol.frames import (
     Event as Event,

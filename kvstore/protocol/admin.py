@@ -5,11 +5,10 @@ trusts nobody. A request names the wanted state, not an action. So it can be rep
 sent to another leader, and succeeds if that state is already reached.
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
+lazy from hashlib import sha256
 
 import msgpack
 
@@ -246,8 +245,6 @@ _CHECKS: Final[dict[str, Callable[[object], Any]]] = {
 
 def cluster_id_of(nonce: bytes) -> int:
     """The id of the cluster that is initialised with this nonce: 63 bits, and never 0."""
-    from hashlib import sha256  # loaded only when needed, because the import is slow
-
     return int.from_bytes(sha256(b"assent cluster" + nonce).digest()[:8], "big") >> 1 or 1
 
 

@@ -1,7 +1,5 @@
 """The archives that a cluster expects: what their notes tell, and their rows in a status."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 # What a note tells.

@@ -5,8 +5,6 @@ that the client reaches. It loses no frame without ending, and an empty frame en
 `MalformedFrame` for every malformed input.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Final

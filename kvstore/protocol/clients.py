@@ -3,8 +3,6 @@
 Knows msgpack, but no sockets and no time. Decoders trust nobody: names are cut, and every field has its type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from math import isfinite
 from typing import Any, Final, NamedTuple, get_type_hints

@@ -1,7 +1,5 @@
 """The checksum that tells the retry of a write from another write under the same sequence."""
 
-from __future__ import annotations
-
 from typing import Final
 from zlib import crc32
 

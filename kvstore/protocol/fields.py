@@ -4,8 +4,6 @@ Knows only positions, which docs/protocol.md fixes. These items stay tuples and 
 several for each put, and a NamedTuple takes much longer to build.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # A KeyValue: a record, or any other version of a key.

@@ -8,8 +8,6 @@ version 1. Otherwise None means that the record is no longer known. A *stamp* is
 with the time in milliseconds since 1970. Revisions from before the cluster began to record have no stamp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from itertools import chain
 from typing import Any, Final, NamedTuple

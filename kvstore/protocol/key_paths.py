@@ -4,8 +4,6 @@ Pure: knows keys as bytes. Slashes at the ends of a path do not matter. The root
 below a path are those that begin with the path and another slash.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 SEPARATOR: Final = b"/"

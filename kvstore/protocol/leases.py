@@ -4,8 +4,6 @@ Knows msgpack and the numbers of the protocol. Encoders trust their caller; `com
 clients send. Only a leader proposes the last three commands, and no client can send them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Knows msgpack and the numbers of the protocol; nothing of the state. Encoders trust their caller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 

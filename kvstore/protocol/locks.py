@@ -4,8 +4,6 @@ The name comes apart from the folder, because `/a/read/1f` is a reader of `/a`, 
 `/a/read`. The lease is named, because `/a/10` may be the key of lease 16, or of lease 10 in decimal digits.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

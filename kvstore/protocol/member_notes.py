@@ -5,8 +5,6 @@ An address with a note looks like "tcp://10.0.0.2:7101#note:voters=3,founder=1#0
 written only once every member knows them. Fields that a later release adds are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 

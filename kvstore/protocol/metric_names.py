@@ -5,8 +5,6 @@ observations in each bucket, the count above the last bucket, and the sum of all
 labels has a map of values by the first label, and so on for each further one.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 MIN_BUCKET_SECONDS: Final = 0.0001  # upper bound of the first bucket; each further bound doubles

@@ -4,8 +4,6 @@ A name appears in paths, log lines, lists such as `n1=tcp://…,n2=…` and term
 means something there. Host names are valid, even with their domain. Names are case-sensitive.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Nodes, `doctor` and the web UI all read it. The rows are ordered from the worst 
 docs/operations.md has a section about each alarm.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from kvstore.base.codes import NO_TLS_TEXT

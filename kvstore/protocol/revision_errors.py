@@ -1,7 +1,5 @@
 """The results for a revision that is compacted, or does not exist yet. Knows only their codes and texts."""
 
-from __future__ import annotations
-
 from kvstore.base.codes import COMPACTED, COMPACTED_TEXT, FUTURE_REVISION
 from kvstore.protocol.unpacking import error_result
 

@@ -3,8 +3,6 @@
 Pure. No text contains a password, or even its hash.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from kvstore.base.codes import (

@@ -6,8 +6,6 @@ deep transactions are. All checks that need no store are made here: limits, type
 twice. None depends on which branch will be carried out.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from operator import itemgetter

@@ -3,8 +3,6 @@
 Knows msgpack and the limits of the protocol, but not what the bytes mean.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import islice

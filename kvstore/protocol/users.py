@@ -4,8 +4,6 @@ Knows msgpack and the numbers of the protocol. Encoders trust their caller. The 
 clients send, for `command_decoding.py`: errors depend on the bytes alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import itemgetter
 from typing import Any, Final, NamedTuple

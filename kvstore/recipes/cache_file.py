@@ -12,8 +12,6 @@ The file is replaced as a whole, so programs may share it. It is never replaced 
 Only its owner can read it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

@@ -4,8 +4,6 @@ May know: threads, tasks and steps. Calls that an interrupt or the end of an eve
 whoever comes next.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

@@ -4,8 +4,6 @@ May know: steps, rights, and the keys of queues and schedules. Nothing registers
 names of all keys, except for the jobs of a long queue. It goes page by page, so its owner can set the pace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ May know: the line of the client's locks, and steps. A worker that waits has the
 The node keeps its request until there are as many free jobs as workers up to it, so a new job wakes one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

@@ -5,8 +5,6 @@ was put, came due, or was retried. Its id has only the first of these, so the ti
 or the one in the key of a delayed job. All times are by the cluster's clock.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field

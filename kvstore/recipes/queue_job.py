@@ -4,11 +4,9 @@ May know: steps. `Job` has a lease of its own, as take() gives it. A worker's jo
 `queue_worker_job.py` replaces the methods that end the claim.
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.client import both
 from kvstore.client.arguments import Seconds, to_seconds, wrong
@@ -25,9 +23,7 @@ from kvstore.recipes.lease_holding_base import Held
 from kvstore.recipes.queue_claim import Outcome, Taken
 from kvstore.recipes.recipe_base import Do, commit
 from kvstore.recipes.time_limit import TimeLimit
-
-if TYPE_CHECKING:
-    from kvstore.recipes.queue import Queue
+lazy from kvstore.recipes.queue import Queue
 
 NO_OUTCOME: Final = "its last worker died, lost its claim or gave the job back"
 _FULL_SECONDS: Final = 1.0  # the least delay of a job that would have died in a full store

@@ -3,8 +3,6 @@
 May know: threads, tasks and a worker's jobs. Whatever a handler raises is the failure of its job.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ May know: steps, transactions and the keys of a queue. `assent queue` and the we
 one page, so the memory does not grow with the number of jobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field

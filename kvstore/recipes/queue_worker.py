@@ -8,8 +8,6 @@ Each answer names all claims of the lease. A running job that is missing is lost
 does not know came with a lost answer, and is given back.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import time
@@ -17,7 +15,7 @@ from asyncio import CancelledError
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.base.codes import WORK
 from kvstore.client import both
@@ -48,11 +46,9 @@ from kvstore.recipes.queue_slots import Slots, Tasks, Threads
 from kvstore.recipes.queue_worker_job import Outbox, SharedClaim, WorkerJob
 from kvstore.recipes.recipe_base import Deadline, Do, Recipe, is_awaited
 from kvstore.recipes.time_limit import TimeLimit
-
-if TYPE_CHECKING:
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.blocking.client import Client
-    from kvstore.recipes.queue import Queue
+lazy from kvstore.client.aio.client import AsyncClient
+lazy from kvstore.client.blocking.client import Client
+lazy from kvstore.recipes.queue import Queue
 
 MAX_CONCURRENCY: Final = 1000  # each answer names as many claims
 STOP_SECONDS: Final = 25.0  # Kubernetes kills a program 30 s after its SIGTERM

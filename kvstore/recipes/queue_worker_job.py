@@ -4,8 +4,6 @@ May know: jobs and steps. A handler, its time limit and the worker's stop may ea
 first one wins, and puts the end into the worker's outbox.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from functools import partial

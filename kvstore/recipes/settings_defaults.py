@@ -1,7 +1,5 @@
 """Keeps the fields of a nested model's default that no key names. Pure; needs the extra `settings`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass

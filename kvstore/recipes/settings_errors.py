@@ -1,7 +1,5 @@
 """Says why settings are invalid, without any value, because each may be a secret. Pure; needs pydantic."""
 
-from __future__ import annotations
-
 from traceback import walk_tb
 from typing import Any, Final, get_args
 

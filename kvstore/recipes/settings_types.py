@@ -1,7 +1,5 @@
 """What the types of a pydantic model say about the keys that it takes. Pure; needs the extra `settings`."""
 
-from __future__ import annotations
-
 from annotationlib import Format
 from collections.abc import Iterable, Iterator, Mapping
 from copy import copy

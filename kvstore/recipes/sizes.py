@@ -4,8 +4,6 @@ May know: the keys of contenders. Each has the value `size=NUMBER`. A key withou
 lock, names no size that could be checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kvstore.client.results import KeyValue

@@ -5,8 +5,6 @@ wait for the interpreter's lock, which may freeze a worker. At a reload it close
 libzmq then aborts it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -5,8 +5,6 @@ needs is in the notes, small records stored with each member's address in the co
 depends on an earlier leader's memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
 

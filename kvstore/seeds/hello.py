@@ -1,7 +1,5 @@
 """What a node says of itself to its seeds, and to every node that calls it, about once a second."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import StrEnum

@@ -4,8 +4,6 @@ Calls go to endpoints and not to names, so they need no common cluster, no leade
 One direction is enough for two nodes to meet: a node that is called calls back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Only the first founder restores, so its source must not be behind another's. Thi
 because the fields of `Hello` are fixed.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -3,8 +3,6 @@
 The leader moves the votes by this order. Commands and readiness checks use it to know what is still to come.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 
 from kvstore.protocol.member_notes import Note, note_of

@@ -1,7 +1,5 @@
 """The causes of alarms that lie in the replicated state. It only reads, and is called each second."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvstore.protocol.member_notes import note_of

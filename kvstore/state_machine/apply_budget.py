@@ -1,7 +1,5 @@
 """Says when a batch of entries has done enough work to look at the clock. Counts all work in bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ May know: paths, the store, and how a result is encoded. Each step looks at a bo
 ones included. The answer is still from a single revision.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Pure: it sees the state, and changes nothing. Each command is harmless if it is late or repeated.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.protocol.history import age_body

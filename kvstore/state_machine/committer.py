@@ -1,7 +1,5 @@
 """Carries out the puts and transactions that the commands of recipes make."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

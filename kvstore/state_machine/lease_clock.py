@@ -9,8 +9,6 @@ delays an end and does not move it, and graces do not add up. The next outage mo
 count, so a lease whose end has passed gets no second grace.
 """
 
-from __future__ import annotations
-
 from math import floor
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 May know: the state, and the rights of a reader. A list of all leases is of one moment.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

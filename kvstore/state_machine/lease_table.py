@@ -6,8 +6,6 @@ like the leaves of a B-tree. A frozen view shares the blocks, and the next chang
 on write). Each block knows a time before which none of its leases ends, so a search passes over most blocks.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator

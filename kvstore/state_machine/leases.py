@@ -13,8 +13,6 @@ The leases of puts with a TTL, the *keys' leases*, may be millions. They are cou
 others.
 """
 
-from __future__ import annotations
-
 import hashlib
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Answers TURN and PLACE: whether a contender holds a lock, has a slot or a job, waits, or is gone."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ Then a read of the current revision begins again, and a read of a past one fails
 their first step, so that step either answers the read or keeps nothing in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final
 

@@ -11,8 +11,6 @@ microseconds since 1970, which have 16 digits. A store that is so high goes on i
 Pure: may know the store and the protocol. The time is passed in.
 """
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Final, NamedTuple
 

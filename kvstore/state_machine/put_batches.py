@@ -5,8 +5,6 @@ machine applied one put after another. A long run takes less time, because its p
 body makes this raise, however broken.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate, chain, groupby, repeat

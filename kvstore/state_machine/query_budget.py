@@ -4,8 +4,6 @@ May know: answers and their sizes, and how many keys a read looks at; nothing of
 the bounds is refused as overloaded, and a client that asks again gets its answer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -12,8 +12,6 @@ far above its quota takes a new key only in place of much more, and no exempt ke
 nothing bounds the number of those.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Any, Final

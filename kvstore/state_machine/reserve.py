@@ -5,8 +5,6 @@ holds less than is left there. So one user can fill the bound, but never the res
 gets half of it at most, and a third one half of the rest.
 """
 
-from __future__ import annotations
-
 
 def may_take_more(held: int, used: int, most: int, reserve: int) -> bool:
     """Tells whether a user may take more. This user has `held`, and all users together have `used`."""

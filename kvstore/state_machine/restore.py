@@ -5,8 +5,6 @@ arrives, so its work is in proportion to its size. The last step takes on the or
 revisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

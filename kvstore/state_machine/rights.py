@@ -4,8 +4,6 @@ Pure: knows rights and ranges. A refusal may be remembered by a session. So its 
 nodes, and a change of any text here needs a new `fingerprint_version`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping
 from typing import Final

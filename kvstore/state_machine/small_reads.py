@@ -4,8 +4,6 @@ May know: the store, decoded reads and the budget of a call. Each function retur
 not small. Otherwise its answer is the one that the read would get in steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

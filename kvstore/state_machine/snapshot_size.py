@@ -1,7 +1,5 @@
 """Tells how large a snapshot would be, without looking at any key. No logged result depends on it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -5,8 +5,6 @@ that sorts has to hold records until it has seen the whole range. Their number i
 for all together, and a read that would need more is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
 from heapq import merge

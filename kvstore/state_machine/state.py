@@ -1,7 +1,5 @@
 """Holds all that a restored snapshot replaces, and computes its fingerprint."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ rights, sessions and leases. Whatever is unusual, refused or a retry is left unt
 which has the same effect and the same result for all that is done here. No body makes this raise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

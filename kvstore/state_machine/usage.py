@@ -4,8 +4,6 @@ May know: paths, the store, and how a result is encoded. Each step looks at one 
 still from a single revision, and only the largest children are kept in memory.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator
 from functools import partial

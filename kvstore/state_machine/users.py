@@ -4,8 +4,6 @@ May know: users and their rights, and positions in the log; nothing of the store
 table is replicated state. Any part of a node may ask it what a user may do.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Set
 from itertools import islice

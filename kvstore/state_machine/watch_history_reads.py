@@ -5,8 +5,6 @@ first one. How much follows is bounded by versions and bytes. A revision that ch
 of its own, made in steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ May know: versions, changes and revisions; nothing of streams, sockets or time. 
 with the store. Compaction decides how far back the history goes, and it is the same on every node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import repeat

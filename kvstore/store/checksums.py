@@ -4,8 +4,6 @@ May know: records. Because it is a sum, a change costs as much as the records th
 are not in it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2b
 from itertools import repeat

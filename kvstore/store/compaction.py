@@ -4,8 +4,6 @@ May know: the history and the older versions of one store. The store chooses the
 because it knows its frozen views. The caller chooses how much to free at a time.
 """
 
-from __future__ import annotations
-
 from kvstore.protocol.fields import KEY, RECORD_FIELDS, VALUE
 from kvstore.store.change_history import History
 from kvstore.store.versions import PRUNED_BYTES, OlderVersions, change_versions

@@ -6,8 +6,6 @@ then doubtful, until the clock has caught up or an operator sets the history's t
 forward makes the times that it skipped doubtful.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 

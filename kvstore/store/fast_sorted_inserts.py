@@ -10,8 +10,6 @@ library's own check. Its update() would either sort a million keys again, in one
 one, which takes three times as long as reading them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from typing import Any, Final
 

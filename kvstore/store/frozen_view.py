@@ -4,8 +4,6 @@ May know: versions and the order of keys. Nothing is copied: versions never chan
 that a view may still read. A view reads a few keys at a time, and fewer where values are large.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final

@@ -6,8 +6,6 @@ Deterministic: what is dropped depends on the changes and on the age that leader
 entries were batched.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The keys of each lease. It follows from the records, and is in no snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

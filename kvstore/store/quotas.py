@@ -4,8 +4,6 @@ May know: keys, paths and sizes. The store reports each change here. Keys that e
 counted in portions, each in a command of its own. So all nodes have the same figures at each log index.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

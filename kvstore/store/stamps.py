@@ -9,8 +9,6 @@ An operator may set the time back, which begins an *epoch*. So that the runs sta
 times: the time that is shown, plus all the amounts by which it was set back before.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, MutableSequence

@@ -5,8 +5,6 @@ deleted at that revision: it has version 0, no value and no create_revision. A k
 or deleted takes no memory here.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """The error for a user's command that cannot be started. May know: the base of all errors."""
 
-from __future__ import annotations
-
 from kvstore.errors import AssentError
 
 

@@ -6,8 +6,6 @@ Nodes and single backups take the same steps through `raft.disk`, where tests ca
 do not load that package.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

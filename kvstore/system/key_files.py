@@ -3,8 +3,6 @@
 May know: files, TOML and how keys look; nothing of sockets. No error or `repr` contains a secret.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -7,8 +7,6 @@ A timer that was set before a suspension ends too late by the length of the slee
 end of a lease waits for LOOK_SECONDS at most, and then looks at this clock again.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from typing import Final

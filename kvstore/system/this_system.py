@@ -3,37 +3,31 @@
 May know: `kvstore.system.posix` and `kvstore.system.windows`. Each system loads only its own, and mypy checks
 both against their users. `kvstore/system/posix/calls.py` says what each name does. No other file of a client
 or a command asks which system it runs on. Large parts load at first use, because users notice the start-up
-time of a
-command.
+time of a command.
 """
-
-from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from asyncio import AbstractEventLoop
+
+lazy from kvstore.errors import SystemUnsupported
+lazy from raft.disk.file_system import Files
 
 if sys.platform == "win32":
     from kvstore.system.windows import calls
+    lazy from kvstore.system.windows.backups import BackupFiles
+    lazy from kvstore.system.windows.commands import ChildCommand as ChildCommand
+    lazy from kvstore.system.windows.commands import ForegroundGuard as ForegroundGuard
+    lazy from kvstore.system.windows.sockets import ReadersInThread
+
+    type Readers = AbstractEventLoop | ReadersInThread
 else:
     from kvstore.system.posix import calls
+    lazy from kvstore.system.posix.child_command import ChildCommand as ChildCommand
+    lazy from kvstore.system.posix.lock_guard import ForegroundGuard as ForegroundGuard
 
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
-
-    from raft.disk.file_system import Files
-
-    if sys.platform == "win32":
-        from kvstore.system.windows.commands import ChildCommand as ChildCommand
-        from kvstore.system.windows.commands import ForegroundGuard as ForegroundGuard
-        from kvstore.system.windows.sockets import ReadersInThread
-
-        Readers = AbstractEventLoop | ReadersInThread
-    else:
-        from kvstore.system.posix.child_command import ChildCommand as ChildCommand
-        from kvstore.system.posix.lock_guard import ForegroundGuard as ForegroundGuard
-
-        Readers = AbstractEventLoop
+    type Readers = AbstractEventLoop
 
 IS_POSIX: Final = sys.platform != "win32"
 
@@ -82,37 +76,25 @@ startable = calls.startable
 def require_posix(what: str, remedy: str = "") -> None:
     """Raises SystemUnsupported on Windows. Without a `remedy`, its advice is WSL or a container."""
     if not IS_POSIX:
-        from kvstore.errors import SystemUnsupported
-
         raise SystemUnsupported(what, remedy)
 
 
 def child_command(command: tuple[str, ...], environment: Mapping[Any, Any], **ending: Any) -> ChildCommand:
     """Returns a command that runs during a `with` block, and ends with all its descendants."""
-    if sys.platform == "win32":
-        from kvstore.system.windows.commands import ChildCommand
-    else:
-        from kvstore.system.posix.child_command import ChildCommand
     return ChildCommand(command, environment, **ending)
 
 
 def foreground_guard(*, is_command_only: bool) -> ForegroundGuard:
     """Returns what runs a command while a lock is held, and ends it before another client may hold that."""
     if sys.platform == "win32":
-        from kvstore.system.windows.commands import ForegroundGuard
-
         return ForegroundGuard()
     else:
-        from kvstore.system.posix.lock_guard import ForegroundGuard
-
         return ForegroundGuard(is_command_only=is_command_only)
 
 
 def backup_files(usual: Files) -> Files:
     """Returns the calls by which a backup is written or read. `usual` has those of POSIX."""
     if sys.platform == "win32":
-        from kvstore.system.windows.backups import BackupFiles
-
         return BackupFiles()
     else:
         return usual

@@ -6,8 +6,6 @@ Its standard input is a socket to the process that runs the tests. Each byte fro
 node carries out and sends back. When that process ends, however it does, the node ends as well.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Finds free loopback ports for servers that are killed and started again. Knows no node."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The limits of a node's watches, by name, and which of them a topic counts for. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore import protocol

@@ -5,8 +5,6 @@ with its last waiter, or a little later if it is long. So a hand-over costs the 
 contenders.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from math import inf

@@ -3,8 +3,6 @@
 Both classes are caches of the store that follow its changes. `locks.py` owns them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Container, Iterable
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ message, and sends the events of that pause together. A stream with few subscrib
 turn of the applier at the end of that turn.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.store.change_history import range_filter

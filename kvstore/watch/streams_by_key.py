@@ -5,8 +5,6 @@ the few streams that have to be asked. The keys of one revision are in order, so
 are one slice of them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
 from itertools import chain

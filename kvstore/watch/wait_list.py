@@ -3,8 +3,6 @@
 A woken request reads them from the history. It is woken once, so a busy key costs no more than a quiet one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -6,8 +6,6 @@ votes or the disk. Commands, queries and results are opaque bytes. When the stat
 node is fenced: from then on nothing is applied, answered or announced.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ back while some wait here. Results are kept only for clients that wait for them,
 reach a megabyte.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

@@ -13,8 +13,6 @@ each step size: the last ones at multiples of CHECK_EVERY, of twice as much, of 
 Two nodes that are n entries apart share a checkpoint at most a few times n entries back.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Knows the state machine's fingerprint, the comparison and the node's fence; the 
 not pay for it, because nothing here is called between two such indexes.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

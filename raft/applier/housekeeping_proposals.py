@@ -5,8 +5,6 @@ command until the state shows its effect: a command that was just proposed is no
 size of commands are bounded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final

@@ -10,8 +10,6 @@ Each ticket has an owner. The owners take turns by the time that their steps too
 reserve that one owner cannot use up.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The machine gets each command once, none that it has on its own disk already, an
 being read.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace

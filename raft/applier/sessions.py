@@ -4,8 +4,6 @@ Pure. A session is one run of one replica. The session table is derived from the
 the start of each snapshot.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable

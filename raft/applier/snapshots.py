@@ -3,8 +3,6 @@
 Knows the snapshot messages and the time; no file, and nothing of the log but an index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from raft.core.entries import Index, Term

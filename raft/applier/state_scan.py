@@ -5,8 +5,6 @@ at the multiples of a power of two, which grows with the state. So a command's s
 and the replicas choose the same indexes.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -4,8 +4,6 @@ Knows indexes and the time. The reads with the lowest index come first, so a tur
 it answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from itertools import count

@@ -3,8 +3,6 @@
 Its files import one another and nothing else of this repository.
 """
 
-from __future__ import annotations
-
 from raft.core.core import MAX_TERM, Core
 from raft.core.errors import NotLeader, Overloaded
 from raft.core.ready import Ready, Role, RoleChange

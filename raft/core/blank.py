@@ -23,19 +23,15 @@ The question is a pre-vote for term 0. Its answer changes nothing, every version
 that are let in get one. May know the core and its messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raft.core.entries import NodeId
 from raft.core.label import Label
 from raft.core.membership import PENDING
 from raft.core.messages import AppendEntries, PreVoteResponse, Removed, RequestPreVote, RequestVote
 from raft.core.ready import Right
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 QUESTION: Final = RequestPreVote(0, 0, 0)
 _ELECTION: Final = (RequestPreVote, PreVoteResponse, RequestVote)

@@ -4,19 +4,15 @@ May know the core and the vote messages. These are two classes, so that an answe
 counted for the other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from raft.core.entries import EntryBatch, Index, NodeId
 from raft.core.errors import NotLeader
 from raft.core.majority import VoteResult
 from raft.core.messages import PreVoteResponse, RequestPreVote, RequestVote, VoteResponse
 from raft.core.ready import Role
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 
 class _Campaigner:

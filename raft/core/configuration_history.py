@@ -4,17 +4,12 @@ Knows indexes and configurations; nothing of terms, roles or messages. A configu
 its entry is appended, committed or not. If the entry is truncated, the one before it is in force again (Raft
 §6)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import compress
-from typing import TYPE_CHECKING
 
 from raft.core.entries import LIMIT, Entry, EntryBatch, EntryKind, Index
 from raft.core.membership import Configuration, CorruptConfiguration
-
-if TYPE_CHECKING:
-    from raft.core.entries import Recovered
+lazy from raft.core.entries import Recovered
 
 _CONFIGURATION = int(EntryKind.CONFIGURATION)
 NEVER: Index = LIMIT  # no log index gets there

@@ -4,15 +4,9 @@ Every leader has all committed entries (Raft §5.4.3), unless a voter's disk has
 has. This node may then hold the only copy of acknowledged writes. So it withdraws, and keeps its data.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raft.core.entries import Index, Term
 from raft.core.ready import Dispute
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 
 def is_contradicted(core: Core, index: Index, term: Term) -> bool:

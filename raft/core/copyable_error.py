@@ -1,7 +1,5 @@
 """The base of the library's errors. May know nothing else, so that every file can use it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -8,8 +8,6 @@ gives both. A CRC is a polynomial over two elements, with the highest power in t
 byte multiplies it by x**8.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 

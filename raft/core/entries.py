@@ -17,8 +17,6 @@ A run of n entries has these columns:
            the bodies, one after the other
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from array import array

@@ -9,10 +9,7 @@ The founding id is empty if an earlier release has founded the cluster, or if th
 ids beforehand, as nodes with seeds do. May know the core and its messages.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
-from typing import TYPE_CHECKING
 
 from raft.core.blank import QUESTION
 from raft.core.entries import EntryKind, Index, NodeId
@@ -20,9 +17,7 @@ from raft.core.label import Label
 from raft.core.membership import PENDING, Configuration
 from raft.core.messages import FROM_LEADERS, Message
 from raft.core.ready import Dispute, Right, Role
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 
 class Founding:

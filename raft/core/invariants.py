@@ -3,20 +3,16 @@
 Reads a core and never changes it. The cheap checks run at every ready(). check_log() reads the whole log, and
 is for tests. A broken invariant raises InvariantBroken with the numbers, and the process must end."""
 
-from __future__ import annotations
-
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from raft.core.configuration_history import configurations_in
 from raft.core.entries import Index, NodeId, Term
 from raft.core.errors import InvariantBroken
 from raft.core.ready import Role
-
-if TYPE_CHECKING:
-    from raft.core.configuration_history import ConfigurationHistory
-    from raft.core.core import Core
-    from raft.core.membership import Configuration
+lazy from raft.core.configuration_history import ConfigurationHistory
+lazy from raft.core.core import Core
+lazy from raft.core.membership import Configuration
 
 
 class Facts(NamedTuple):

@@ -3,8 +3,6 @@
 A replica whose storage has no id sends no label.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple

@@ -9,18 +9,12 @@ entries. An election does not depend on any node's priority, so it takes no long
 are gone.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raft.core.entries import NodeId
 from raft.core.errors import TransferReason, TransferRefused
 from raft.core.messages import TimeoutNow
 from raft.core.progress import Progress
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
-    from raft.core.leader import Leader
+lazy from raft.core.core import Core
+lazy from raft.core.leader import Leader
 
 # This many election timeouts pass after a transfer by priority before the leader tries another one. If it
 # still leads then, the transfer has failed, and each try delays proposals.

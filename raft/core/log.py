@@ -3,8 +3,6 @@
 Indexes begin at 1. The entries up to `snapshot_index` are compacted away, and only the term of the last one
 is kept. The log also counts how far it is durable here, because truncation must lower that count at once."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 from operator import itemgetter

@@ -3,8 +3,6 @@
 A node outside the set never counts. An empty set has no majority.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum
 from itertools import repeat

@@ -5,8 +5,6 @@ acknowledgements asks a Configuration. Each set in `quorums` must agree by itsel
 set, and a joint configuration has two: the old voters and the new (Raft §6, dissertation 4.3). Configurations
 travel in the log. Each has the same bytes on all nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping

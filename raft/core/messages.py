@@ -4,8 +4,6 @@ A message does not name its sender: the transport knows it. Every message has th
 was built. Only RequestPreVote and a granted PreVoteResponse have the term of the possible campaign
 (dissertation 9.6)."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ known. Appends leave without waiting for answers, within a window (dissertation 
 peer needs entries that are compacted away. No append leaves until the peer holds the snapshot.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 from typing import Final

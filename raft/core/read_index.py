@@ -3,17 +3,11 @@
 May know the core, its leader and the peers' progress. Followers ask the leader for a read index, too.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raft.core.entries import Index, NodeId
 from raft.core.errors import Overloaded
 from raft.core.messages import ReadIndexRefused, ReadIndexRequest, ReadIndexResponse
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
-    from raft.core.leader import Leader
+lazy from raft.core.core import Core
+lazy from raft.core.leader import Leader
 
 # The node that asked and its number for the read: a follower, or None for this node itself.
 ReadOrigin = tuple[NodeId | None, int]

@@ -4,8 +4,6 @@ Safety depends on the order. Store `right`. Send `messages`. Write `hard_state` 
 `must_sync`. Only then send `messages_after_sync` and call advance(). The rest may follow in any order, but
 `truncated_from` comes before `committed`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple

@@ -4,21 +4,16 @@ Owned by a leader, and ends with it. The configuration itself holds what the nex
 the core, the log's configurations and the peers' progress. There is one change at a time, and each step is an
 entry of the log."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from raft.core.configuration_history import NEVER
 from raft.core.entries import MAX_CONFIGURATION_BYTES, EntryKind, Index, NodeId
 from raft.core.errors import ConfigurationReason, ConfigurationRefused
 from raft.core.membership import Configuration, CorruptConfiguration
 from raft.core.messages import Heartbeat, Removed
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
-    from raft.core.leader import Leader
+lazy from raft.core.core import Core
+lazy from raft.core.leader import Leader
 
 _CONFIGURATION = int(EntryKind.CONFIGURATION)
 # A learner no longer counts as caught up if a round takes this many election timeouts.

@@ -6,10 +6,7 @@ newer snapshot or a restart discards what was received. A chunk with a wrong che
 the checksum of the whole snapshot is wrong, all of it is received again, after a pause.
 """
 
-from __future__ import annotations
-
 import logging
-from typing import TYPE_CHECKING
 
 from raft.core.contradictions import is_contradicted
 from raft.core.crc import crc32_behind
@@ -17,9 +14,7 @@ from raft.core.entries import LIMIT, Index, NodeId, SnapshotMeta
 from raft.core.membership import Configuration, CorruptConfiguration
 from raft.core.messages import InstallSnapshot, InstallSnapshotResponse
 from raft.core.ready import ReceivedChunk
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 log = logging.getLogger("assent.snapshot")
 

@@ -4,11 +4,8 @@ May know the core. This file does no I/O: the replication actor takes, stores, s
 snapshots, and then reports back.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from raft.core.entries import Index, NodeId, SnapshotMeta
 from raft.core.membership import Configuration
@@ -16,10 +13,7 @@ from raft.core.messages import InstallSnapshot
 from raft.core.progress import Progress
 from raft.core.ready import ReceivedChunk, SnapshotWork
 from raft.core.snapshot_receiver import SnapshotReceiver
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
-
+lazy from raft.core.core import Core
 
 # A restart reads the newest snapshot and applies the log after it. Applying an entry takes several times as
 # long as restoring a key. So the next snapshot is due long before the log is as large as the last snapshot.

@@ -8,8 +8,6 @@ on: after a restart or a loss, or if it has a part of the same snapshot from an 
 Chunks arrive in the order in which they left. So a peer that answers a chunk and lacks earlier data has lost
 it. An empty chunk asks whether the last ones arrived."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raft.core.entries import SnapshotMeta, Term

@@ -3,10 +3,6 @@
 May know the core and the messages. Answers of an old term are dropped.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raft.core.entries import NodeId
 from raft.core.messages import (
     AppendEntries,
@@ -18,9 +14,7 @@ from raft.core.messages import (
     ReadIndexRefused,
     ReadIndexRequest,
 )
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 
 def answer_stale(core: Core, sender: NodeId, message: object) -> None:

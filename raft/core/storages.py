@@ -11,18 +11,13 @@ A storage that keeps no id has the id 0, and always counts by name. A node follo
 candidate whatever their ids, or it could not catch up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from raft.core.entries import NodeId
 from raft.core.label import Label
 from raft.core.membership import Configuration
 from raft.core.ready import Right
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 
 class Storages:

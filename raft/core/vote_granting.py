@@ -3,17 +3,13 @@
 May know the core and the vote messages. candidate.py counts the answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raft.core.entries import NodeId
 from raft.core.label import Label
 from raft.core.messages import PreVoteResponse, Removed, RequestPreVote, RequestVote, VoteResponse
-
-if TYPE_CHECKING:
-    from raft.core.core import Core
+lazy from raft.core.core import Core
 
 
 def on_request_pre_vote(core: Core, sender: NodeId, message: RequestPreVote, label: Label | None) -> None:

@@ -3,8 +3,6 @@
 A file is written whole or not at all. If any byte differs from what was written, nothing in it is trusted.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

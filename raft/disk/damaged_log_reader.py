@@ -4,8 +4,6 @@ A start refuses such a log, because the node would forget acknowledged entries. 
 new cluster, never continue the old one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import NamedTuple

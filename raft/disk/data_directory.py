@@ -5,8 +5,6 @@ has lost its log, and is refused. The identity also has the members that the nod
 and its right to vote. Format 2 has no right: such a directory counts by name, and stays in that format.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping

@@ -9,8 +9,6 @@ deleted only when the deletion of the one before is durable. A log is released f
 remaining segments must stay an unbroken run. Such a sync is a step of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import wraps
 from pathlib import Path

@@ -4,8 +4,6 @@ The identity is written last. Until then a file called `restoring` marks the dir
 starts in it, and the restore can be repeated. docs/restore.md tells when to use this.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable
 from contextlib import suppress

@@ -16,8 +16,6 @@ The file has two pages of 4096 bytes, which are written in turn:
         32      4  CRC-32 of the 32 bytes before; zeros follow
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import NamedTuple

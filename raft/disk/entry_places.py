@@ -4,8 +4,6 @@ Only some records are noted. The entries from one noted record up to the next ar
 it in its segment, each once. A record that replaces entries is therefore always noted.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from operator import attrgetter

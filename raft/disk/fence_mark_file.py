@@ -4,8 +4,6 @@ The mark is written as a draft, synced and renamed. The draft is made beforehand
 that a full disk does not prevent it. A mark that cannot be read still fences the node.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ A path leads elsewhere after a mount, an unmount, a rename, or the change of a s
 each call would leave a gap. So the calls stay in the held directory, and its owner looks at the path in time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

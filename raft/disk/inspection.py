@@ -3,8 +3,6 @@
 It runs the code of a start, on files that ignore every write. So it refuses exactly what a start refuses.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Reads no file itself. Refuses whatever does not fit, and names the place.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Decides when they are filled, and what is given up for lack of room. A full disk
 segment is needed and there is neither spare nor reserve.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from pathlib import Path

@@ -39,8 +39,6 @@ sector of a written record is all zero, nor becomes so through one flipped bit.
                          segment
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from enum import IntEnum

@@ -3,8 +3,6 @@
 A refusal comes first, and changes nothing on the disk. Everything that was read is durable afterwards.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from pathlib import Path

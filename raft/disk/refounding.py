@@ -8,8 +8,6 @@ log from its beginning, and an old configuration would bind it to the old cluste
 3. The old log is renamed to `before-recovery-…`, with the fence if there is one. The copy takes its place.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from contextlib import closing

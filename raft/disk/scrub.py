@@ -4,8 +4,6 @@ Only reads, a slice at a time, and from the disk, not from the system's cache. I
 two slices, and a read that fails counts as damage: it does not end the node, which still has all in memory.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing

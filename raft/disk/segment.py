@@ -19,8 +19,6 @@ The header block has 512 bytes. All integers are unsigned and little endian.
        508      4  CRC-32 of the 508 bytes before. It seeds the header checksums of all records in the segment
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from enum import Enum

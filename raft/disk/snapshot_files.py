@@ -19,8 +19,6 @@ chunk from 0 (8) and length (4). So an intact chunk in a wrong place counts as d
 last chunk.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Callable

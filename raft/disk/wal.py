@@ -5,8 +5,6 @@ after a call of the disk has failed. A turn costs one write and one sync. Segmen
 beforehand, because a sync after a file has grown also waits for the file system's journal.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Other replicas may have had enough of both, so the failure counts only if a quor
 is passed in.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from raft.core.entries import Index, NodeId

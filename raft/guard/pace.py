@@ -3,8 +3,6 @@
 Pure: the time is passed in.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the whole state for a snapshot or a fingerprint, in this process or in a forked child."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from itertools import chain

@@ -3,8 +3,6 @@
 The record has a checksum of each command's outcome (a mark), and two checksums of the state (fingerprints).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 

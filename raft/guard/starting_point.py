@@ -6,8 +6,6 @@ snapshot is deleted before the check after a start (the probation) has accepted 
 the choice for the next start.
 """
 
-from __future__ import annotations
-
 from raft.core.entries import Index
 from raft.guard.journal import Journal
 

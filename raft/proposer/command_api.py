@@ -3,8 +3,6 @@
 Makes the requests. Knows neither the thread nor the loop that they go to.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from math import isnan

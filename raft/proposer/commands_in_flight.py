@@ -9,8 +9,6 @@ Plain data that the proposer changes. May know reasons and errors; no clock and 
 A command ends once, as APPLIED or ABANDONED. QUEUED and COMMITTED may be left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A change has no session, so it is never repeated once a leader may have it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

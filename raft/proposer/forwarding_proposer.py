@@ -5,8 +5,6 @@ their answers. The applier drops duplicates (raft/applier/sessions.py), so the l
 remember anything.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable
 from math import inf

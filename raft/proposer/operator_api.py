@@ -3,8 +3,6 @@
 Makes the messages. Knows neither threads nor the loop that the messages go to.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from itertools import count

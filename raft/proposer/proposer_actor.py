@@ -4,8 +4,6 @@ Owns all requests that are under way, and ends those that have timed out. May kn
 It trusts its program, so it does not check what comes from there.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The settings of a replica, and the hooks that it calls. Data only."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

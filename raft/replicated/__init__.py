@@ -1,7 +1,5 @@
 """Replicates an object of an ordinary class: derive from `Replicated`, and give one to `replicate`."""
 
-from __future__ import annotations
-
 from raft.replicated.handle import replicate
 from raft.replicated.methods import Replicated, command, query
 

@@ -1,7 +1,5 @@
 """Binds a command or query to a running replica, as a function that can be called, awaited or polled."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

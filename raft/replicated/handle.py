@@ -1,7 +1,5 @@
 """What a program holds in place of a replicated object: its methods, which go through a replica."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping

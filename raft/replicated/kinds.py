@@ -1,7 +1,5 @@
 """The built-in types that can be replicated, and how each is taken apart and put together."""
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The base class and the two decorators. Without `replicate`, such a class behaves as any other."""
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
@@ -9,8 +7,7 @@ from functools import lru_cache, update_wrapper
 from types import MethodType
 from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Protocol, Self
 
-if TYPE_CHECKING:
-    from raft.replica import Replica
+lazy from raft.replica import Replica
 
 
 class Replicated:

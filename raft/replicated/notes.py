@@ -4,8 +4,6 @@ The notes have the layout of each type of the user's, and the spare places: the 
 have their default wherever they occur. A reader may drop a spare place that it does not know.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads what writer.py has written, also if the user's types have changed since."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Callable

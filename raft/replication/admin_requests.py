@@ -4,8 +4,6 @@ Keeps the tickets of requests that are under way, and answers them. Reports the 
 actors, and asks the election actor to time the transfers. May know the core and the messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 

@@ -5,8 +5,6 @@ by one. Meanwhile the processor is free for what a client waits for. May know th
 passed in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final

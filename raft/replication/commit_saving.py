@@ -4,8 +4,6 @@ The next entries take the commit index to the disk at no cost. Only the last com
 write of its own. May know the core, the storage, and the time as it is passed in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final

@@ -5,8 +5,6 @@ snapshot covers all older ones, and these are deleted with the former snapshot. 
 alarm of its own: a full disk, no leader, or a fence.
 """
 
-from __future__ import annotations
-
 import logging
 
 from raft.core import Core

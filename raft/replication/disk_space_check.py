@@ -5,8 +5,6 @@ if the log has grown by half of the free space since. The gateway decides which 
 is low.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -6,8 +6,6 @@ Deletes and compaction free no disk space until a snapshot shows their effect. T
 older snapshot can be deleted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft.core import Core

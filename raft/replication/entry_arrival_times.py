@@ -4,8 +4,6 @@ On any node, an entry arrives after it was proposed. So a state machine that mea
 on the time that has passed. Pure: time is passed in.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -3,8 +3,6 @@
 A new, wiped or long absent member lacks the entries with the address of the leader, or of a candidate.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -5,8 +5,6 @@ later entries, within the bounds that hold for a peer that catches up. Nothing h
 readers repeat themselves. May know the core and the messages; time is passed in.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The counters and timings of a replication actor, for operators. The times are passed in."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

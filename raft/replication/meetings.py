@@ -4,8 +4,6 @@ It labels this node's frames, asks for a node without data (raft/core/blank.py),
 remembers the nodes of other clusters. The core decides everything.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -5,8 +5,6 @@ applier, which answers it once that index is applied. Opening a snapshot needs s
 the core, the snapshot manager, the messages and the clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from math import inf

@@ -4,8 +4,6 @@ Pure: knows the peers' progress, and counts election timeouts instead of reading
 use the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

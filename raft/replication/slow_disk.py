@@ -7,8 +7,6 @@ They also leave a pause after each sync, or the ticks of leases would keep the l
 other. Peers with equally slow disks answer within that pause, and work that takes many turns goes on in it.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -9,8 +9,6 @@ A stream that *purges* is for an operator who wants deleted values off the disk.
 segment, the snapshot covers all older ones, and the stream opens only when these are deleted.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

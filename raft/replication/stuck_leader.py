@@ -3,8 +3,6 @@
 Pure: reads the core, and is told the time. A transfer is no way out, since its target needs the whole log.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

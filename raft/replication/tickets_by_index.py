@@ -1,7 +1,5 @@
 """Finds the gateway's tickets that committed or lost log entries belong to. Knows only indexes and counts."""
 
-from __future__ import annotations
-
 from collections import deque
 
 

@@ -1,7 +1,5 @@
 """A TCP load balancer, or with one target a forwarded port. And clients that can connect to nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ the clocks are replaced. A minute passes in a fraction of a second, and the seed
 A test starts programs, lets `storm()` trouble them, and compares what they see with a plain model.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import heapq

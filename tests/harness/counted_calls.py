@@ -1,7 +1,5 @@
 """What work costs, by measures that are the same on every machine: calls of functions, and lines that run."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Divides the draws of a costly random test between `.ci/run` and `make full`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import ceil
 

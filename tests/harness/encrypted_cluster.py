@@ -1,7 +1,5 @@
 """A cluster whose nodes have keys, for benchmarks and tests."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path

@@ -2,8 +2,6 @@
 disks. What a simulator does to them is its own affair; here they are only driven.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Draws requests in JSON: right ones with any operation and fields, and ones that are odd or broken."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Draws the commands of recipes: right ones in any encoding, and ones with one mistake."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgpack

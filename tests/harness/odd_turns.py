@@ -1,7 +1,5 @@
 """Draws bodies of the reads TURN and PLACE, right ones and ones with one mistake, and frames of them."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgpack

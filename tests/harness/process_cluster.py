@@ -5,8 +5,6 @@ and nothing of its inside. Rules: every wait has a deadline. Every process is en
 even when a run fails. After a failure, the ends of the logs are printed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,10 +1,9 @@
 """What tests of the client do differently on Windows. `tests/selection.py` leaves whole tests out."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
+lazy import resource
 
 IS_POSIX = sys.platform != "win32"
 OWN_SIGNAL = signal.SIGUSR1 if IS_POSIX else signal.SIGBREAK  # neither pytest nor asyncio handles it
@@ -21,8 +20,6 @@ def signal_this_process(number: int) -> None:
 def allow_all_files() -> None:
     """Raises this process's limit on open files as far as it may. Windows has no such limit for sockets."""
     if IS_POSIX:
-        import resource
-
         most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         most = 10240 if most == resource.RLIM_INFINITY else most  # macOS refuses its own hard limit
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
@@ -30,6 +27,4 @@ def allow_all_files() -> None:
 
 def forbid_core_files() -> None:
     if IS_POSIX:
-        import resource
-
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

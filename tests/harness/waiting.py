@@ -1,7 +1,5 @@
 """How a test waits for a condition. The deadline only ends a failed test, so it is generous."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

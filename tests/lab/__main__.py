@@ -3,8 +3,6 @@
 Prints a line a minute and a table at the end. If anything was wrong, the exit code is 1 and the logs stay.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -4,8 +4,6 @@ The file `slow` beside the data directory says how many `seconds` more each sync
 `read_bytes_per_second` the disk gives.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

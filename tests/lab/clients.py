@@ -5,8 +5,6 @@ when a round begins, when to write no more, and up to which revision watches hav
 answers with a file of its own. It never ends by itself: the lab ends it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

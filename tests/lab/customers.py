@@ -3,8 +3,6 @@
 Knows the library's two clients and etcd's API, and nothing of faults. The lab ends this process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """`python -m tests.lab.deaf_proxy etcd …`: a proxy with a bug. It ignores that a client requires a leader."""
 
-from __future__ import annotations
-
 from kvstore.cli import main
 from kvstore.etcd.method import Caller
 

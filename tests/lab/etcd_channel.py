@@ -6,8 +6,6 @@ and the revocation of a lease. No other write is ever repeated. A status becomes
 that promises the same, so that one judge serves both.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Knows how these calls are said in etcd's API. So the same workers use both proto
 locks, and the judge need not tell them apart.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Sequence
 from contextlib import suppress

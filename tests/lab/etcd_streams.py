@@ -4,8 +4,6 @@ Knows `etcd_channel.py`, and has the attributes of the library's watches and lea
 in etcd's Go client, a watch resumes behind the last event or progress notification, but "no leader" ends it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

@@ -4,8 +4,6 @@ Knows the library's documented methods. A call is a function of the client: `fac
 client.put("/a", "b"))`. With the client that blocks it runs on a thread, as in a program with threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence

@@ -9,8 +9,6 @@ Several faults are under way at a time. `records` has those that are over. Hosts
 clients are spared. Where hosts are not isolated, only processes and their limits suffer.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

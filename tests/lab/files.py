@@ -1,7 +1,5 @@
 """Files by which the processes of a lab talk. Knows no content."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,8 +1,6 @@
 """`python -m tests.lab.forgetful_node node …`: a node with two bugs. An outage uses up its leases, and it
 serves its past while it replays its log."""
 
-from __future__ import annotations
-
 from kvstore.cli import main
 from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.lease_clock import LeaseClock

@@ -4,8 +4,6 @@ It floods nodes and proxies with writes and lists, takes leases and watches that
 reads no event. It changes no key, so the judge has no more revisions to read. It never ends by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

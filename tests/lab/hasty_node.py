@@ -1,7 +1,5 @@
 """`python -m tests.lab.hasty_node node …`: the command line, with alarms that begin and end after seconds."""
 
-from __future__ import annotations
-
 from kvstore.cli import main
 from kvstore.gateway.alarms import alarm_list
 

@@ -17,8 +17,6 @@ A machine may not allow this. `is_isolated` is False then, `reason` says why, an
 of the loopback interface: `switch` and `name_server` refuse every change there, and disks are not small.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

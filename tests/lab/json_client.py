@@ -4,8 +4,6 @@ It sends nothing twice. Every error but `outcome_unknown` is written down as not
 then checks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from itertools import count

@@ -5,8 +5,6 @@ nothing of processes or sockets. The checks of the simulator judge here, too: `h
 `watching/validators.py` the watches. Each check returns complaints, a sentence for each breach.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import defaultdict

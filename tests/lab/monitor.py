@@ -4,8 +4,6 @@ Runs on a host without faults, beside `assent http`. Each look takes the answer 
 metrics of all nodes, and has a number. The newest look is in a file.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -3,8 +3,6 @@
 `NameTable` answers in the process of `tests.lab.network`. With `NameServer` the lab changes it from outside.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable, Sequence

@@ -9,8 +9,6 @@ HOST_PID 0 it stays where it is, and COMMAND ends with the thread that started t
 Knows Linux and nothing of the project, so that it starts quickly.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

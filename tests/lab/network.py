@@ -6,8 +6,6 @@ Its own host has the name server. It ends when the lab's end of the control sock
 it: each host is a process that waits, process 1 of its namespace, so the system ends all others there.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

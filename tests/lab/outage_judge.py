@@ -4,8 +4,6 @@ Pure: it knows only what was recorded, with times of the monotonic clock. No che
 was. Each uses the bound on time that a slow machine can only move to the safe side.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator

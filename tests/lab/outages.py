@@ -8,8 +8,6 @@ deleted, and no restarted node may serve old data. No wait may get its turn insi
 an outage took.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

@@ -4,8 +4,6 @@ Knows the command line of a node, and which processes should run. It tells which
 killed them. Nodes can be killed, started, paused and resumed by name, as the faults want it.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -5,8 +5,6 @@ is written before a call and another one after it, so the calls of a client that
 All times are those of CLOCK_MONOTONIC, which the processes of one machine share.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -3,8 +3,6 @@
 Pure: it knows numbers and their meaning, and prints nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Holders, waiters, registrations and workers use both clients. Their clients stay
 work, so that what is left of their leases shows what a client has not cleared away.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait

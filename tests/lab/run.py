@@ -5,8 +5,6 @@ after a number of looks. A run ends early if the cluster does not recover, since
 then on.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping

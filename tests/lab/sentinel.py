@@ -5,8 +5,6 @@ watch: it makes a call that the proxy answers by itself, on the same connection.
 answers of the proxy, and neither a lost connection nor a slow or paused process adds to it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

@@ -3,8 +3,6 @@
 Each seed has a new cluster, in which one node ails for a while and is healed. The logs of a failure stay.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

@@ -1,7 +1,5 @@
 """`python -m tests.lab.stale_clients PLAN.json`: clients with a bug. A key is read once, and never again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.client import Client

@@ -4,8 +4,6 @@
 change links from outside.
 """
 
-from __future__ import annotations
-
 import heapq
 import os
 import select

@@ -1,7 +1,5 @@
 """Faults of a lab that is made up: what is done to it, without processes or networks."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 

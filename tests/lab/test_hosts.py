@@ -4,8 +4,6 @@ A machine may refuse hosts of their own. Then the output of pytest says so, and 
 end at once.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

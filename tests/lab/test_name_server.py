@@ -1,7 +1,5 @@
 """What the name server of a lab answers."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from random import Random

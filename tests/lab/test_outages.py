@@ -1,7 +1,5 @@
 """The search of outages sees each kind of fault, and has nothing to say of a cluster without any."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

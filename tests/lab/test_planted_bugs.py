@@ -1,7 +1,5 @@
 """The judge of the lab sees each kind of bug by itself, and has nothing to say of a store without any."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

@@ -4,8 +4,6 @@ What is seen comes from `monitor.py`, which looks at the metrics and at /api/clu
 five seconds" is within five looks, however slow the machine is.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

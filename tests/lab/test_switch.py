@@ -1,7 +1,5 @@
 """What links do to packets. Pairs of sockets stand in for the hosts, so no rights are needed."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from random import Random

@@ -1,7 +1,5 @@
 """Each kind of wait: how a rival holds it up, and how the waiter asks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress

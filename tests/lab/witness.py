@@ -5,8 +5,6 @@ into a file, again and again. `judge` reads the history of a round and what each
 and writes the verdict. Both are processes on a host of the lab: nobody else reaches the nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -4,8 +4,6 @@ Knows the client library by `faces.py`, and writes all that it sees into a noteb
 once, so that each result tells which write it is of. Nothing is judged here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import ABC, abstractmethod

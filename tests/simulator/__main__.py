@@ -1,7 +1,5 @@
 """`python -m tests.simulator`: one seed with its trace, or a campaign over many seeds on all cores."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

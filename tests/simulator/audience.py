@@ -8,8 +8,6 @@ what came at once or late, breaks off and goes on elsewhere, and begins again wh
 The spectators of a party share one client, which then has enough streams for pulses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from random import Random

@@ -1,7 +1,5 @@
 """What a swarm makes of the bounds of a core and a store: tiny windows, small snapshots, little room."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from kvstore.gateway.gateway_actor import GatewayActor

@@ -4,8 +4,6 @@ A campaign in which some trouble never came proves nothing about it: so every ki
 important path has a counter, and one that stays at zero fails the campaign.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor

@@ -4,8 +4,6 @@ Knows nothing of nodes or networks. Events of one moment happen in the order in 
 a run depends on nothing but what its seed decided.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ what must hold, is decided elsewhere: a cluster tells its `Watcher` what nodes d
 them. Nothing here depends on the machine's clock, on chance beyond the seed, or on the order of a set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial

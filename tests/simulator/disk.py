@@ -4,8 +4,6 @@ Adds to tests/unit/raft/disk/simulated.py what a run needs: faults that lie in w
 sync takes, and a question that the oracles ask: is everything that a sync promised really there?
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

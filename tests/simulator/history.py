@@ -5,8 +5,6 @@ truth, orders by them, and asks whether that order respects real time and whethe
 revision. The second ignores revisions altogether, so that a wrong revision cannot hide a wrong value.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

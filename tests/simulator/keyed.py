@@ -1,7 +1,5 @@
 """The keys of a simulated cluster that tells its users apart. Nothing is encrypted here."""
 
-from __future__ import annotations
-
 from actors.connection_permissions import EVERYTHING, KeyPair
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.system.key_files import ClusterKeys

@@ -6,8 +6,6 @@ leads and however often that changes. Clocks that run fast shorten it by as much
 jump, nothing can be said.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

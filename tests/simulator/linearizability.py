@@ -6,8 +6,6 @@ the same state twice. Knows nothing of stores: what an operation means is told b
 in how many operations overlap, so it is asked about one key and a few hundred operations at a time.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable, Sequence
 from enum import Enum

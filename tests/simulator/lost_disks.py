@@ -4,8 +4,6 @@ It must take part in nothing before its leader is asked to replace the lost memb
 must be what it was. What was on its way from the old disk has arrived when the node starts again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

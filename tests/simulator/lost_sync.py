@@ -1,7 +1,5 @@
 """A planted bug that the simulator must find: a log that does not sync."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 An operator sees to it that there is always a spare, also after another silent voter was replaced by it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

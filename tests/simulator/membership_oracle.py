@@ -4,8 +4,6 @@ Fed by the oracles with what is appended and committed; shares no code with raft
 configurations, but for their decoding.
 """
 
-from __future__ import annotations
-
 from raft.core.entries import EntryBatch, EntryKind, Index
 from raft.core.membership import Configuration
 from tests.simulator.tracing import Trace, Violation

@@ -5,8 +5,6 @@ operation, and shares no code with kvstore's store or sessions. Remembers every 
 be checked against the very revision that it names.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable
 from functools import partial

@@ -3,8 +3,6 @@
 A node sends pulses only to a connection that it knows by name.
 """
 
-from __future__ import annotations
-
 from actors.memory_transport import MemoryFrame, MemoryTransport, _Port
 
 

@@ -4,8 +4,6 @@ Knows the swarm, which says what kinds of trouble a run has, and the cluster, to
 trouble counts for coverage under its own name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count, pairwise
 from random import Random

@@ -5,8 +5,6 @@ and nothing of what is in a frame. Clients reach every node over links that lose
 no partition is between them and a node: so a leader cut off from its peers goes on hearing its clients.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from random import Random

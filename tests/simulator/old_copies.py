@@ -5,8 +5,6 @@ leads on, in the same term, and names a committed index that the node acknowledg
 There the node must fence itself (docs/disk.md says what is not covered, and why).
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulator.cluster import Cluster, SimulatedNode

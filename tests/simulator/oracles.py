@@ -5,8 +5,6 @@ that is applied; changes nothing. Each check looks at what is new since the last
 more than a few times what its nodes cost. The first breach ends the run with a Violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

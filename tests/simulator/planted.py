@@ -5,8 +5,6 @@ seeds of `make sim` in order. Faults of service and diagnosis get the shape `ser
 library, of returns and of recipes the shapes of these names.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

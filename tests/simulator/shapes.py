@@ -22,8 +22,6 @@ short a window. Besides the checks of every run, this must hold:
   and leases that allow five times as long never fail. 10 s after the end, calls take under 1 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import fields, replace
 

@@ -4,8 +4,6 @@ While trouble lasts, nothing wrong may happen (safety). After a majority is heal
 within bounds (liveness): a leader, an answer to everything that was asked, and one state on all nodes.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from random import Random

@@ -5,10 +5,8 @@ kept path has every change after its floor. No change is dropped before its span
 That replicas agree in all of it follows from their digests, which the oracles compare.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgpack
 
@@ -16,9 +14,7 @@ from kvstore.base import codes
 from kvstore.protocol.history import BY_ADDITION, BY_EXPIRY, BY_REVOKE, BY_WRITE, log_body
 from tests.simulator.model import StoreModel, is_internal, untagged
 from tests.simulator.tracing import Trace, Violation
-
-if TYPE_CHECKING:
-    from tests.simulator.cluster import Cluster, SimulatedNode
+lazy from tests.simulator.cluster import Cluster, SimulatedNode
 
 KEPT_PATH = b"/k"  # it has keys only in runs with trees
 KEPT_SECONDS = 1

@@ -1,7 +1,5 @@
 """Troubles that strike right at events. Chance seldom meets the short windows that follow those."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

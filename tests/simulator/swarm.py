@@ -4,8 +4,6 @@ Each dimension is off with probability one half, so that runs differ in kind and
 troubles in company may hide, alone they may show. Pure data, drawn once.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from random import Random
 

@@ -1,7 +1,5 @@
 """Spectators notice when the watch plane or the client's watches lie: planted bugs are caught."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

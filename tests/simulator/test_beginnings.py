@@ -1,7 +1,5 @@
 """Short lives of clusters without seeds: a few pass, they can be replayed, and their witnesses can fail."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 

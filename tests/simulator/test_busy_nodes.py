@@ -1,7 +1,5 @@
 """Commands take time in these runs: a turn of the applier ends all the same, and an oracle sees it if not."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.applier.apply_queue import Share

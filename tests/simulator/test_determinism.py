@@ -1,7 +1,5 @@
 """The same seed is the same run, to the byte: or a failing seed could not be replayed."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The checks of a whole history: they pass what a run really showed, and find whatever is changed in it."""
 
-from __future__ import annotations
-
 import copy
 import functools
 

@@ -1,7 +1,5 @@
 """Leases that end too early, too late, or never, are noticed: bugs planted for a moment are caught."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Replicas of the library take calls in any role under all faults, and the judge of these calls can fail."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,8 +1,6 @@
 """The checker is checked: good histories pass, changed ones do not, and on small ones it agrees with a search
 through all orders."""
 
-from __future__ import annotations
-
 import math
 from itertools import permutations
 from random import Random

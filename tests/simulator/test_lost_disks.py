@@ -1,7 +1,5 @@
 """Nodes that lose their disks among other troubles come back under their names, and harm nobody."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulator.run import first_failure, merged, passed

@@ -1,7 +1,5 @@
 """Voters that are lost for good among other troubles give way to spares, and nothing is lost with them."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.node import spares

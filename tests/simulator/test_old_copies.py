@@ -1,7 +1,5 @@
 """A node that runs on an old copy of its disk is found out by the leader that had its acknowledgements."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Each oracle is shown to speak: one fact is changed, and what it says is heard."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from unittest.mock import patch
 

@@ -4,8 +4,6 @@ A handful, one for each kind of oracle; `make campaign NAME=mutants` has many mo
 the oracle that sees what is wrong: a run that fails for another reason has caught nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Clients with many watches get pulses, and spectators notice when a pulse promises too much."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

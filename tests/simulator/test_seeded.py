@@ -1,7 +1,5 @@
 """Random runs of nodes with seeds: a few pass, they can be replayed, and their oracles can fail."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from random import Random
 from types import SimpleNamespace

@@ -4,8 +4,6 @@ A seed that fails names the command that replays it with its trace. In groups, w
 `make test` has only the first seed.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulator.campaign import missing_coverage

@@ -1,7 +1,5 @@
 """Times, authors and kept paths while dates jump and leaders change; and that their oracles can fail."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """All that a store can do, in one run: and what is wrong with any of it is noticed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Generator
 from typing import Any

@@ -7,10 +7,8 @@ that jumps; and only while one leader's ticks follow each other promptly. And th
 ends, where moreover no proposal is refused. What outages may cost is judged in `returns/`.
 """
 
-from __future__ import annotations
-
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgpack
 
@@ -20,10 +18,8 @@ from kvstore.state_machine.lease_expiry import GRAIN_SECONDS, LOOK_SECONDS
 from raft.core.entries import EntryBatch, Index, Term
 from tests.simulator.model import StoreModel, is_internal
 from tests.simulator.tracing import Violation
-
-if TYPE_CHECKING:
-    from tests.simulator.cluster import SimulatedNode
-    from tests.simulator.swarm import Swarm
+lazy from tests.simulator.cluster import SimulatedNode
+lazy from tests.simulator.swarm import Swarm
 
 ROUNDING_MS = 1
 # From a look at the clock until what comes of it is in the log, and from a deadline until it is met.

@@ -3,8 +3,6 @@
 Lines are kept only if somebody will read them; a run without a reader pays one comparison for each event.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Knows the bodies and results of the protocol; what an answer says is noted in wh
 judged there.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import protocol

@@ -1,21 +1,16 @@
 """Storage and state machine of a simulated node, each with a witness of all that is done to it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import EntryBatch, HardState, Index, Recovered, SnapshotMeta, Term
 from raft.state_machine import Restorer
 from raft.storage import Storage, completed
-
-if TYPE_CHECKING:
-    from tests.simulator.cluster import SimulatedNode
-
+lazy from tests.simulator.cluster import SimulatedNode
 
 Execute = Callable[[list[Any]], bytes]
 ApplyPuts = Callable[[int, Sequence[bytes | None]], Sequence[bytes]]

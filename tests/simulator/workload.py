@@ -5,8 +5,6 @@ and sequence at this node and that one until somebody answers, as the client lib
 Speaks the protocol in frames; knows nothing of the library.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

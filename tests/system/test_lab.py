@@ -1,7 +1,5 @@
 """Two minutes of the lab. They judge what was right or wrong, and never how long anything took."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable

@@ -3,16 +3,11 @@
 Knows the client's types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
 from kvstore.health.alarms import merged
 from kvstore.health.findings import findings
-
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+lazy from kvstore.client import NodeStatus
 
 
 def trouble_lines(statuses: Collection[NodeStatus]) -> list[str]:

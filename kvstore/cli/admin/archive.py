@@ -3,13 +3,13 @@
 Each function imports what it needs when it runs, so that other commands start quickly.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from contextlib import ExitStack
+lazy from datetime import datetime
 
 import click
 
@@ -19,15 +19,20 @@ from kvstore.cli.moments import Moment
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE, Address
 from kvstore.cli.progress import Progress
-
-if TYPE_CHECKING:
-    from datetime import datetime
-
-    from kvstore.archive import restore
-    from kvstore.archive.catalog import Mark
-    from kvstore.archive.lineage import Lineage
-    from kvstore.archive.storage import Storage
-    from kvstore.state_machine.state_machine import StoreMachine
+lazy from kvstore.archive import restore
+lazy from kvstore.archive.catalog import Mark, time_of
+lazy from kvstore.archive.encrypted_storage import with_key
+lazy from kvstore.archive.errors import BeyondTheEnd, WrongArchive
+lazy from kvstore.archive.expectation import note_verified
+lazy from kvstore.archive.lineage import Lineage
+lazy from kvstore.archive.restore import write_moment
+lazy from kvstore.archive.storage import Storage, archive_at, storage_at
+lazy from kvstore.archive.unpack import unpacked
+lazy from kvstore.backup.backup_file import BackupFile
+lazy from kvstore.backup.loading import load_backup
+lazy from kvstore.cli.times import format_time
+lazy from kvstore.errors import AssentError
+lazy from kvstore.state_machine.state_machine import StoreMachine
 
 TELL_SECONDS = 3.0  # for a node to answer after a check; the cluster may be gone for good
 ARCHIVE = click.argument("address", metavar="ARCHIVE", type=Address(exists=True, file_okay=False))
@@ -54,9 +59,6 @@ def moment_options[Command: Callable[..., None]](command: Command) -> Command:
 
 def opened(address: Path | str, key_file: str) -> Storage:
     """Returns the archive at `address`. Raises WrongKey unless the key is its own, or both have none."""
-    from kvstore.archive.encrypted_storage import with_key
-    from kvstore.archive.storage import storage_at
-
     return with_key(storage_at(address), key_in(key_file))
 
 
@@ -67,11 +69,6 @@ def store_in(
 
     `present_revision` asks the cluster. An archive that has reached it also has all times up to now.
     """
-    from kvstore.archive.errors import BeyondTheEnd
-    from kvstore.archive.storage import archive_at
-    from kvstore.archive.unpack import unpacked
-    from kvstore.backup.loading import load_backup
-
     if archive_at(source) is None:
         with Progress("reading the backup"), unpacked(source, key_in(key_file)) as plain:
             loaded = load_backup(plain)
@@ -96,8 +93,6 @@ def store_in(
 
 @contextmanager
 def replaying(storage: Storage) -> Iterator[tuple[Lineage, Progress]]:
-    from kvstore.archive.errors import WrongArchive
-    from kvstore.archive.lineage import Lineage
 
     # The collector would walk a growing store again and again, and find nothing.
     gc.disable()
@@ -119,7 +114,6 @@ def warn(text: str) -> None:
 
 
 def facts_of(moment: restore.Moment) -> dict[str, object]:
-    from kvstore.archive.catalog import time_of
 
     time = time_of(moment.mark.time_ms).isoformat() if moment.mark.time_ms else None
     return {
@@ -172,11 +166,6 @@ def export(
     members can restore it, and it stays when the archive moves on. It is encrypted if the archive is. FILE
     may also be - or s3://BUCKET/PATH.
     """
-    from contextlib import ExitStack
-
-    from kvstore.archive.restore import write_moment
-    from kvstore.backup.backup_file import BackupFile
-
     if revision and at:
         raise click.UsageError("use either --rev or --at, not both")
     storage = opened(address, key_file)
@@ -245,8 +234,6 @@ def verify(ctx: click.Context, address: Path | str, key_file: str) -> None:
 
 
 def _tell_the_cluster(invocation: Invocation, lineage: Lineage) -> None:
-    from kvstore.archive.expectation import note_verified
-    from kvstore.errors import AssentError
 
     try:
         with invocation.client() as client:
@@ -259,8 +246,6 @@ def _tell_the_cluster(invocation: Invocation, lineage: Lineage) -> None:
 
 
 def _show(invocation: Invocation, lineage: Lineage, more: dict[str, Any]) -> None:
-    from kvstore.archive.catalog import time_of
-    from kvstore.cli.times import format_time
 
     def as_json(mark: Mark) -> dict[str, object]:
         return {"revision": mark.revision, "time": time_of(mark.time_ms).isoformat()}

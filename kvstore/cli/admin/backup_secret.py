@@ -4,20 +4,16 @@ Knows the blocking client and secrets. The key is made before the user, because 
 the pods before they run the last Job. Any step may fail, and the next run finishes what was begun.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from kvstore.cli.admin.secret_key_files import client_keys_in
 from kvstore.errors import UserExists
-
-if TYPE_CHECKING:
-    from kvstore.cli.admin.kubernetes_api import Kubernetes
-    from kvstore.client import Client
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.cli.admin.kubernetes_api import Kubernetes
+lazy from kvstore.client import Client
+lazy from kvstore.system.key_files import ClientKeys, client_keys_lines, new_pair
 
 USER: Final = "chart_backup"  # the chart's schema lets no first user have this name
 KEY_FILE: Final = "backup.key"
@@ -74,12 +70,10 @@ class BackupSecret:
         self._kubernetes.put_secret(self._name, {KEY_FILE: renewed, IS_NEW: NO, MAY_BE_EMPTY: NO})
 
     def _new_key(self) -> dict[str, bytes]:
-        from kvstore.system.key_files import new_pair
 
         return {KEY_FILE: _text_of(replace(self._root, name=USER, pair=new_pair())), IS_NEW: YES}
 
 
 def _text_of(keys: ClientKeys) -> bytes:
-    from kvstore.system.key_files import client_keys_lines
 
     return "\n".join([*client_keys_lines(keys), ""]).encode()

@@ -3,11 +3,9 @@
 Knows the blocking client, and the rows of `status`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -16,10 +14,8 @@ from kvstore.cli.admin.status import status_rows
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.errors import AssentError, Unreachable
-
-if TYPE_CHECKING:
-    from kvstore.client import ClientLoad, PathLoad, UserLoad
-
+lazy from kvstore.client import ClientLoad, PathLoad, UserLoad
+lazy from kvstore.protocol.clients import busiest_first, sum_users
 
 _RATES: Final = ("READS/S", "WRITES/S", "IN/S", "OUT/S", "REFUSED/S", "WATCHES")
 CLIENTS_HEADER: Final = ("NODE", "USER", "NAME", "HOST", "ADDRESS", *_RATES)
@@ -37,8 +33,6 @@ def clients(invocation: Invocation, user: str | None) -> None:
     averages over five seconds. NAME and HOST are what a program says of itself, with its process id; ADDRESS
     is what the node sees. Needs the right to operate.
     """
-    from kvstore.protocol.clients import busiest_first, sum_users
-
     with invocation.client() as client, Progress("waiting for nodes"):
         rows = status_rows(client, invocation.timeout_seconds)
         nodes, failures = ask_all(rows, client.cluster.clients, invocation.timeout_seconds)

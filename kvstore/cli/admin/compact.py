@@ -4,11 +4,9 @@ Knows only the blocking client. One command compacts the history of the whole cl
 log on its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -19,10 +17,10 @@ from kvstore.cli.params import POSITIVE
 from kvstore.cli.progress import Progress
 from kvstore.client.errors import SnapshotBroken
 from kvstore.errors import AssentError, Compacted, SnapshotGone, Unreachable
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
-    from kvstore.client.ops.snapshot import TakenSnapshot
+lazy from kvstore.cli.admin.status import look
+lazy from kvstore.client import Client
+lazy from kvstore.client.ops.snapshot import TakenSnapshot
+lazy from kvstore.health.repairs import beyond_a_purge
 
 
 @click.command("compact")
@@ -97,9 +95,6 @@ def compact_logs(
     invocation: Invocation, client: Client, names: tuple[str, ...], *, purge: bool
 ) -> tuple[list[dict[str, object]], int]:
     """The result of each node, and the exit code. A failure on one node does not stop the others."""
-    from kvstore.cli.admin.status import look
-    from kvstore.health.repairs import beyond_a_purge
-
     rows, statuses = look(client, invocation.timeout_seconds)
     known = {row["node"] for row in rows}
     if missing := sorted(set(names) - known):

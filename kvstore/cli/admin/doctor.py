@@ -4,8 +4,6 @@ Knows the blocking client. It asks all nodes at the same time, so a cluster that
 than one silent node. `doctor_checks.py` judges what it finds.
 """
 
-from __future__ import annotations
-
 import shutil
 import socket
 import sys
@@ -13,7 +11,7 @@ import textwrap
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -27,9 +25,9 @@ from kvstore.errors import AssentError, PermissionDenied
 from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.system.this_system import socket_file_family
-
-if TYPE_CHECKING:
-    from kvstore.client import Client, KeptPath
+lazy from kvstore.client import Client, ClusterMismatch, KeptPath
+lazy from kvstore.client.engine.hosts import numeric_endpoint
+lazy from kvstore.protocol.endpoints import parse_endpoint
 
 _COLOURS: Final = {OK: "green", WARNING: "yellow", ERROR: "red"}
 _HEADER: Final = ("RESULT", "CHECK", "FOUND", "WHAT TO DO")
@@ -87,8 +85,6 @@ def _lines(finding: CheckResult) -> str:
 
 def _look(invocation: Invocation) -> SeenCluster:
     """Asks the given endpoints, and then the other nodes that they know. Each round gets half the time."""
-    from kvstore.client import ClusterMismatch
-
     seconds = invocation.timeout_seconds / 2
     with ThreadPoolExecutor(_THREADS) as threads:
         with invocation.client() as client:
@@ -191,9 +187,6 @@ def _without_guesses(seen: list[AskedNode]) -> list[AskedNode]:
 
 def _why_silent(endpoint: str, seconds: float) -> str:
     """Tries a plain connection to a silent endpoint, and returns why it seems to be silent."""
-    from kvstore.client.engine.hosts import numeric_endpoint
-    from kvstore.protocol.endpoints import parse_endpoint
-
     address = numeric_endpoint(endpoint, seconds / 2)
     if not address:
         return f"no address is found for the name {parse_endpoint(endpoint).host}"

@@ -4,25 +4,22 @@ Knows the blocking client and secrets. The store itself has a note for each user
 and restored together with the users. Any step may fail, and the next run finishes what was begun.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
 from kvstore.cli.admin.secret_key_files import client_keys_in
 from kvstore.cli.admin.user import FIRST_LABEL
 from kvstore.errors import UserExists
-
-if TYPE_CHECKING:
-    from kvstore.cli.admin.kubernetes_api import Kubernetes
-    from kvstore.client import Client
-    from kvstore.client.ops.users import Rights
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.cli.admin.kubernetes_api import Kubernetes
+lazy from kvstore.client import Client
+lazy from kvstore.client.ops.users import Rights
+lazy from kvstore.process.passwords import hashed, is_right
+lazy from kvstore.system.key_files import ROOT, ClientKeys, client_keys_lines, new_pair
 
 NOTES: Final = "assent/first-users/"  # without a first slash, so that no path of a program has them
 LOCK: Final = "assent/first-users-lock"
@@ -106,9 +103,6 @@ def _make_missing(
 
 def _make(client: Client, root: ClientKeys, kubernetes: Kubernetes, secret: str, user: FirstUser) -> None:
     """Makes new credentials even if the secret has some: those may have been removed because they leaked."""
-    from kvstore.process.passwords import hashed
-    from kvstore.system.key_files import ROOT, client_keys_lines, new_pair
-
     files: dict[str, bytes] = {}
     password = _password_in(kubernetes, user.password_secret) if user.password_secret else ""
     if user.has_password and not password:
@@ -139,8 +133,6 @@ def _replace_files(kubernetes: Kubernetes, secret: str, files: dict[str, bytes])
 
 def _bring_back(client: Client, kubernetes: Kubernetes, secret: str, name: str) -> None:
     """Returns to the former credentials if the cluster accepts only those, as after a restore."""
-    from kvstore.process.passwords import is_right
-
     files = kubernetes.secret(secret) or {}
     former = {file: files[FORMER + file] for file in files if FORMER + file in files}
     if not former:

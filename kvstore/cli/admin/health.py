@@ -3,14 +3,12 @@
 They know the blocking client, and the rows of `status`.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -20,9 +18,8 @@ from kvstore.cli.admin.status import status_rows
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.errors import PermissionDenied
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
+lazy from kvstore.client import Client
+lazy from kvstore.protocol.clients import sum_paths, sum_users
 
 _Table = tuple[Sequence[str], Sequence[Sequence[bytes | str]]]
 
@@ -119,8 +116,6 @@ def _write(rows: list[dict[str, Any]], rate: float | None, *, ending: str) -> No
 
 def _busiest(client: Client, rows: list[dict[str, Any]], seconds: float) -> list[_Table]:
     """Returns the tables of users and of paths. One that no node gives to this user is left out."""
-    from kvstore.protocol.clients import sum_paths, sum_users
-
     rows = [row for row in rows if row["role"] != "unreachable"]
     users = sum_users(clients.ask_all(rows, client.cluster.clients, seconds)[0])
     paths = sum_paths(clients.ask_all(rows, client.cluster.busiest_paths, seconds)[0])

@@ -1,7 +1,5 @@
 """What a user would still be allowed after `assent user revoke`. Pure: knows users and their rights."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kvstore.base.codes import ADMINISTERS, NO_KEYS, WRITES

@@ -1,20 +1,30 @@
 """keys: make, show and replace the key files of nodes and of root. Only `endpoints` asks a cluster."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from kvstore.cli import Group, output
 from kvstore.cli.options import Invocation, parse_endpoints
-
-if TYPE_CHECKING:
-    from kvstore.system.key_files import ClientKeys, ClusterKeys
+lazy from kvstore.errors import NoLeader
+lazy from kvstore.system.key_files import (
+    ClientKeys,
+    ClusterKeys,
+    KeyFileUnusable,
+    cluster_keys_line,
+    key_text,
+    new_pair,
+    read_client_keys,
+    read_cluster_keys,
+    read_keys,
+    write_client_keys,
+    write_cluster_keys,
+    write_endpoints,
+)
 
 CLUSTER_FILE = Path("cluster.key")
 ROOT_FILE = Path("root.key")
@@ -42,14 +52,6 @@ def new(endpoints: tuple[str, ...]) -> None:
 
     They are two files in this directory: cluster.key for all nodes, and root.key for you.
     """
-    from kvstore.system.key_files import (
-        ClusterKeys,
-        KeyFileUnusable,
-        new_pair,
-        write_client_keys,
-        write_cluster_keys,
-    )
-
     made = ClusterKeys(new_pair(), endpoints=endpoints)
     for file in (CLUSTER_FILE, ROOT_FILE):
         if os.path.lexists(file):
@@ -74,8 +76,6 @@ def root(cluster_file: Path, force: bool) -> None:
 
     So you are never locked out, as long as a node has its file.
     """
-    from kvstore.system.key_files import KeyFileUnusable, read_cluster_keys, write_client_keys
-
     derived = read_cluster_keys(cluster_file).root_client()
     if ROOT_FILE.exists() and not force:
         raise KeyFileUnusable(ROOT_FILE, "exists already. --force replaces it")
@@ -97,13 +97,6 @@ def rotate(cluster_file: Path, client_files: tuple[Path, ...]) -> None:
     Run this three times, and do what it says after each. No node restarts, and clients go on. CLIENT_FILES
     are key files of root and of users, which are renewed, too.
     """
-    from kvstore.system.key_files import (
-        cluster_keys_line,
-        read_cluster_keys,
-        write_client_keys,
-        write_cluster_keys,
-    )
-
     former = read_cluster_keys(cluster_file)
     rotated = former.rotated()
     renewed = {file: _renewed(file, former, rotated) for file in client_files}
@@ -132,8 +125,6 @@ def rotate(cluster_file: Path, client_files: tuple[Path, ...]) -> None:
 
 def _renewed(file: Path, former: ClusterKeys, rotated: ClusterKeys) -> ClientKeys:
     """Returns the content of a client's key file after a step of the rotation. Raises KeyFileUnusable."""
-    from kvstore.system.key_files import KeyFileUnusable, read_client_keys
-
     found = read_client_keys(file)
     if not set(found.cluster_keys) & set(former.known):
         raise KeyFileUnusable(file, "is for another cluster, or from before an earlier rotation")
@@ -166,8 +157,6 @@ def renew_endpoints(invocation: Invocation, files: tuple[Path, ...], given: tupl
 
     Example: assent --keys web.key --endpoints tcp://10.0.0.4:7001 keys endpoints web.key
     """
-    from kvstore.system.key_files import ClientKeys, KeyFileUnusable, read_keys, write_endpoints
-
     found = {file: read_keys(file) for file in files}
     needed: list[str] = []
     if not given:
@@ -201,8 +190,6 @@ def _only_ways(invocation: Invocation, members: tuple[str, ...]) -> list[str]:
 
 def _member_endpoints(invocation: Invocation) -> tuple[str, ...]:
     """Asks the leader, which knows the present members. Any user may ask it for its status."""
-    from kvstore.errors import NoLeader
-
     with invocation.client() as client:
         status = client.status()
         if status.role != "leader" and status.leader and status.leader_client:
@@ -224,13 +211,9 @@ def show(ctx: click.Context, file: Path, secret: bool) -> None:
 
     Also shows the three options with which any ZeroMQ library connects.
     """
-    from kvstore.system.key_files import ClientKeys, read_keys
-
     found = read_keys(file)
     shown = _client(found) if isinstance(found, ClientKeys) else _cluster(found)
     if secret:
-        from kvstore.system.key_files import key_text
-
         shown["secret"] = key_text(found.pair.secret)
     invocation: Invocation = ctx.obj
     if invocation.write_out == "json":
@@ -269,7 +252,6 @@ def _cluster(found: ClusterKeys) -> dict[str, Any]:
 
 
 def _common(found: ClientKeys | ClusterKeys, cluster_keys: tuple[bytes, ...]) -> dict[str, Any]:
-    from kvstore.system.key_files import key_text
 
     return {
         "public": key_text(found.pair.public),

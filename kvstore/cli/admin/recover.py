@@ -3,27 +3,24 @@
 Knows no network. It shows what the directory has, and a person decides.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy from datetime import UTC, datetime
 
 import click
 
 from kvstore.cli import exit_codes, output
 from kvstore.cli.params import Place
 from kvstore.cli.progress import Progress
-
-if TYPE_CHECKING:
-    from kvstore.backup.recover import RecoveredNode, Recovery, Survivor
+lazy from kvstore.backup.recover import RecoveredNode, Recovery, Survivor
+lazy from kvstore.cli.times import format_time
+lazy from kvstore.node.config.parsers import parse_cluster
 
 
 def _peer(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str:
     if value is None:
         return ""
-    from kvstore.node.config.parsers import parse_cluster
 
     try:
         [peer] = parse_cluster(f"node={value}").values()
@@ -55,8 +52,6 @@ def recover(ctx: click.Context, directory: Path, peer: str, yes: bool, dry_run: 
     Recover only one node: compare the survivors with --dry-run, and take the highest term, then the highest
     index. The old state stays in DIR until you delete it. If the command is interrupted, repeat it.
     """
-    from kvstore.backup.recover import Recovery
-
     is_json = ctx.obj.write_out == "json"
     with closing(Recovery(directory, only_looks=dry_run)) as recovery:
         survivor = recovered = None
@@ -113,9 +108,6 @@ def _role(survivor: Survivor) -> str | None:
 
 
 def _description(survivor: Survivor, peer: str) -> list[str]:
-    from datetime import UTC, datetime
-
-    from kvstore.cli.times import format_time
 
     state = survivor.state
     when = "its time is not recorded"

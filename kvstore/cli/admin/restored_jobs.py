@@ -3,16 +3,12 @@
 Knows the state of a job, and the keys of a store that is being restored.
 """
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING
 
 from kvstore.cli import output
-
-if TYPE_CHECKING:
-    from kvstore.backup.restored_keys import RestoredKeys
-    from kvstore.recipes.schedules.state import JobState
+lazy from kvstore.backup.restored_keys import RestoredKeys
+lazy from kvstore.recipes.schedules.keys import STATE
+lazy from kvstore.recipes.schedules.state import MARK, JobState
 
 
 class RestoredJobs:
@@ -26,9 +22,6 @@ class RestoredJobs:
 
     def amend(self, keys: RestoredKeys) -> None:
         """What it changes must not depend on the clock, because each member is restored at another time."""
-        from kvstore.recipes.schedules.keys import STATE
-        from kvstore.recipes.schedules.state import MARK, JobState
-
         self.revision, now_ms, paused = keys.revision, round(time.time() * 1000), {}
         for key, value in keys.ending_with(STATE):
             if f'"{MARK}"'.encode() not in value:

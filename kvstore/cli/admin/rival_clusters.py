@@ -3,15 +3,10 @@
 A client keeps to the cluster of the node that answers first, and that node may be the stranger.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING
 
 from kvstore.cli.options import Invocation
-
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+lazy from kvstore.client import NodeStatus
 
 ASK_SECONDS = 1.5  # at most, for nodes that have just answered
 

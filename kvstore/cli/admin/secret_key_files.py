@@ -1,26 +1,25 @@
 """Reads and renews the key files in the secrets of the Helm chart. Knows secrets, and no cluster."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from kvstore.cli.admin.kubernetes_api import Kubernetes, KubernetesUnavailable
-
-if TYPE_CHECKING:
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.system.key_files import (
+    ClientKeys,
+    KeyFileUnusable,
+    read_client_keys,
+    read_keys,
+    write_endpoints,
+)
 
 
 def client_keys_in(content: bytes) -> ClientKeys | None:
     """Returns None if the key file is empty or damaged."""
-    from kvstore.system.key_files import KeyFileUnusable, read_client_keys
-
     with _as_file(content) as file, suppress(KeyFileUnusable):
         return read_client_keys(file)
     return None
@@ -31,8 +30,6 @@ def renew_endpoints(kubernetes: Kubernetes, secret: str, name: str, endpoints: t
 
     A file stays as it is if it has an endpoint that the chart never writes.
     """
-    from kvstore.system.key_files import KeyFileUnusable, read_keys, write_endpoints
-
     of_chart = re.compile(rf"tcp://({re.escape(name)}-[012]\.)?{re.escape(name)}\.[^.]+\.svc:7001")
     renewed = {}
     for file_name, content in (kubernetes.secret(secret) or {}).items():

@@ -3,15 +3,13 @@
 Knows the client and the places that keep snapshots. The command saves, shows and parses.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.archive.errors import WrongArchive
 from kvstore.cli import exit_codes
@@ -19,9 +17,7 @@ from kvstore.cli.admin.archive import warn
 from kvstore.cli.admin.snapshot_folder import SnapshotBucket, SnapshotFolder, Source
 from kvstore.cli.options import Invocation
 from kvstore.errors import AssentError
-
-if TYPE_CHECKING:
-    from kvstore.client.ops.snapshot import SavedSnapshot
+lazy from kvstore.client.ops.snapshot import SavedSnapshot
 
 FIRST_RETRY_SECONDS: Final = 60  # after a failure. The pause doubles with each failure, up to --every
 

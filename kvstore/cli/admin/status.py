@@ -1,9 +1,8 @@
 """status: shows the state of all nodes. Knows only the client."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from concurrent.futures import ThreadPoolExecutor
 
 import click
 
@@ -15,9 +14,10 @@ from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.errors import AssentError, Unreachable
 from kvstore.health.findings import stranger_remedy
-
-if TYPE_CHECKING:
-    from kvstore.client import Alarm, Client, NodeStatus
+lazy from kvstore.client import Alarm, Client, ClusterMismatch, NodeStatus
+lazy from kvstore.client.engine.hosts import numeric_endpoint
+lazy from kvstore.health.repairs import remarks
+lazy from kvstore.protocol.endpoints import parse_endpoint
 
 LOOK_UP_SECONDS = 1.0  # for a host name, when no node has answered
 BY_NAME_SECONDS = 1.5  # for a member that was silent at its endpoint, and is asked through another one
@@ -81,7 +81,6 @@ def status(ctx: click.Context) -> None:
         output.write_table(
             STATUS_HEADER, [[_cell(row[name.lower()]) for name in STATUS_HEADER] for row in rows]
         )
-    from kvstore.health.repairs import remarks
 
     repairing = [f"assent: {escapes.in_one_line(each.found)}" for each in remarks(statuses)]
     strangers = [
@@ -97,9 +96,6 @@ def status(ctx: click.Context) -> None:
 
 def _why_unknown(endpoints: tuple[str, ...]) -> str | None:
     """Names the first host for which no address is found, if there is one."""
-    from kvstore.client.engine.hosts import numeric_endpoint
-    from kvstore.protocol.endpoints import parse_endpoint
-
     unknown = next((each for each in endpoints if not numeric_endpoint(each, LOOK_UP_SECONDS)), None)
     return unknown and f"no address is found for {parse_endpoint(unknown).host}"
 
@@ -115,8 +111,6 @@ def look(
     """Returns a row for each node, and the answers of those that gave one.
 
     The `further` endpoints are asked once the client has settled on the cluster of its own."""
-    from kvstore.client import ClusterMismatch
-
     answers = client.status_all(timeout_seconds=seconds)
     known = {
         endpoint: name for answer in answers.values() if answer for name, endpoint in answer.peers.items()
@@ -139,8 +133,6 @@ def look(
 
     def ask_all(endpoints: Collection[str]) -> None:
         if endpoints:  # all at once, so that several silent nodes take no longer than one
-            from concurrent.futures import ThreadPoolExecutor
-
             with ThreadPoolExecutor(32) as threads:
                 list(threads.map(ask, endpoints))
 

@@ -1,12 +1,11 @@
 """bench: runs the load generator of kvstore.loadgen.generator."""
 
-from __future__ import annotations
-
 import click
 
 from kvstore.cli import exit_codes, output
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import Seconds
+lazy from kvstore.loadgen.generator import LoadSettings, run_load
 
 
 @click.command("bench")
@@ -38,8 +37,6 @@ def bench(
 
     Each request is acknowledged on its own. Keys are written below /bench/, and stay there.
     """
-    from kvstore.loadgen.generator import LoadSettings, run_load
-
     invocation: Invocation = ctx.obj
     settings = LoadSettings(
         kind=kind,  # type: ignore[arg-type]

@@ -1,21 +1,17 @@
 """The warning that the history may not keep a delete. Knows counts and sizes, and reads no value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import repeat
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.cli import escapes, output
 from kvstore.cli.asking import confirm_size
 from kvstore.errors import AssentError, Overloaded, PermissionDenied, RequestFailed
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
-    from kvstore.client.results import TreeDeleted
+lazy from kvstore.client import Client
+lazy from kvstore.client.results import TreeDeleted
 
 _ASK_SECONDS: Final = 2.0  # for each request
 

@@ -3,10 +3,7 @@
 Knows the recipe Jobs and how results are written.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 import click
 
@@ -15,11 +12,11 @@ from kvstore.cli import ListsByDefault, output
 from kvstore.cli.data.kv import key_bytes
 from kvstore.cli.options import Invocation
 from kvstore.cli.times import format_time
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
-    from kvstore.recipes import JobStatus
-    from kvstore.recipes.job_search import Scope
+lazy from kvstore.client import Client
+lazy from kvstore.recipes import Jobs, JobStatus
+lazy from kvstore.recipes.job_search import Scope, below, own_scope
+lazy from kvstore.recipes.schedules.jobs import list_jobs
+lazy from kvstore.recipes.schedules.keys import job_path
 
 _HEADER = ("JOB", "SCHEDULE", "NEXT", "LAST", "OUTCOME", "SECONDS", "WORKER")
 
@@ -40,9 +37,6 @@ def show_jobs(invocation: Invocation, path: str | None) -> None:
 
     Without PATH, it reads the names of all keys that you may read.
     """
-    from kvstore.recipes.schedules.jobs import list_jobs
-    from kvstore.recipes.schedules.keys import job_path
-
     given = key_bytes(path or "")
     with invocation.client() as client:
         scope = searched(invocation, client, job_path(given) if given.strip(b"/") else given)
@@ -62,8 +56,6 @@ def show_jobs(invocation: Invocation, path: str | None) -> None:
 
 def searched(invocation: Invocation, client: Client, path: bytes) -> Scope:
     """Returns the keys below a path, or without one those that the user may read."""
-    from kvstore.recipes.job_search import below, own_scope
-
     if path:
         return below(path)
     return client.lowlevel.run(own_scope(invocation.keys.name if invocation.keys else ""))
@@ -87,7 +79,6 @@ def _row(job: JobStatus) -> tuple[str, ...]:
 
 
 def _change(invocation: Invocation, method: str, name: str, done: str) -> None:
-    from kvstore.recipes import Jobs
 
     with invocation.client() as client:
         try:
@@ -144,8 +135,6 @@ def end(invocation: Invocation, name: str, due: str | None, is_all: bool) -> Non
     The run counts as failed, and is not repeated. A command is ended and a task is cancelled. A thread cannot
     be killed: it loses its claim, and the next run may begin beside it after two seconds.
     """
-    from kvstore.recipes import Jobs
-
     if due and is_all:
         raise click.UsageError("use either --due or --all, not both")
     chosen = _due_time(due) if due else None

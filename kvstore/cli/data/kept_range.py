@@ -1,7 +1,5 @@
 """`get --prefix` at a revision that only a kept path still has. Nodes do not sort or select there."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 from typing import Any, Final
 

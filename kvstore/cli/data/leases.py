@@ -3,12 +3,9 @@
 Knows the blocking client and how results are written. The id of a lease is written in decimal digits.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,10 +14,9 @@ from kvstore.cli.params import POSITIVE, Seconds
 from kvstore.errors import AssentError, LeaseNotFound
 from kvstore.protocol.limits import NO_USER
 from kvstore.system.lease_clock import lease_now
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
-    from kvstore.client.steps import Steps
+lazy from kvstore.client import Client
+lazy from kvstore.client.ops.leases import revoke_call
+lazy from kvstore.client.steps import Finish, Send, Steps
 
 FAR_SECONDS = 1e12  # more than the cluster grants, so that its refusal names the limit
 AT_ONCE = 100  # revocations
@@ -83,9 +79,6 @@ def revoke(ctx: click.Context, lease_id: int | None, user: str | None) -> None:
 
 def _revoke_all(ids: list[int]) -> Steps[int]:
     """Returns how many keys the leases had."""
-    from kvstore.client.ops.leases import revoke_call
-    from kvstore.client.steps import Finish, Send
-
     deleted = 0
     for start in range(0, len(ids), AT_ONCE):
         for begun in (yield Send([*map(revoke_call, ids[start : start + AT_ONCE])], None)):

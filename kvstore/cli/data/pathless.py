@@ -3,21 +3,17 @@
 Clients of etcd write such keys, as in `etcdctl put foo bar`. Knows the blocking client.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.base.codes import ADMINISTERS, READS
 from kvstore.cli import output
 from kvstore.errors import AssentError
 from kvstore.protocol.key_paths import PATHLESS, normal_path
 from kvstore.protocol.users import ROOT
-
-if TYPE_CHECKING:
-    from kvstore.cli.options import Invocation
-    from kvstore.client import Client
+lazy from kvstore.cli.options import Invocation
+lazy from kvstore.client import Client
 
 _LIST_KEYS: Final = "`assent get --prefix '' --keys-only` lists all keys"
 LIST_CHANGES: Final = "`assent log --prefix ''` shows the changes of all keys"

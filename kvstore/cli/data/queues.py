@@ -3,11 +3,8 @@
 Knows the upkeep of queues and how results are written.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import click
 
@@ -19,9 +16,9 @@ from kvstore.cli.options import Invocation, read_standard_input
 from kvstore.cli.params import Duration
 from kvstore.protocol.recipes import MAX_PRIORITY
 from kvstore.system.this_system import bytes_of
-
-if TYPE_CHECKING:
-    from kvstore.recipes.queue_upkeep import QueueRow
+lazy from kvstore.recipes import queue_upkeep
+lazy from kvstore.recipes.queue import Queue
+lazy from kvstore.recipes.queue_upkeep import QueueRow
 
 MAX_QUEUES = 10_000  # of one list
 _TABLE_ROWS = 1000  # a table needs all of its rows at once, so further rows begin another table
@@ -45,8 +42,6 @@ def list_queues(invocation: Invocation, path: str | None) -> None:
     A terminal, a table and JSON also show the longest wait. It reads the names of all keys below PATH, or of
     all that you may read. An empty queue is not listed.
     """
-    from kvstore.recipes import queue_upkeep
-
     with invocation.client() as client:
         scope = searched(invocation, client, key_bytes(path or ""))
         rows, is_cut = client.lowlevel.run(queue_upkeep.list_queues(scope, MAX_QUEUES))
@@ -95,8 +90,6 @@ def put(
 
     If a VALUE is -, it is read from standard input, byte for byte.
     """
-    from kvstore.recipes.queue import Queue
-
     if once == "":  # as from a variable that is not set
         raise click.UsageError("--once needs a mark that is not empty")
     if once_for and once is None:
@@ -130,8 +123,6 @@ def dead(invocation: Invocation, name: str) -> None:
 
     JSON has one document for each job.
     """
-    from kvstore.recipes import queue_upkeep
-
     header, rows, after, count = ("ID", "ATTEMPTS", "CLAIMED", "ERROR"), [], b"", 0
     with invocation.client() as client:
         while True:
@@ -163,8 +154,6 @@ def retry(invocation: Invocation, name: str, ids: tuple[str, ...], is_all: bool)
     A job that a worker of the dead jobs has claimed stays. If any job stays, the exit code is 10, or 4 if the
     only fault is an ID that names no dead job.
     """
-    from kvstore.recipes import queue_upkeep
-
     if bool(ids) == is_all:
         raise click.UsageError("give either the ids of jobs, or --all")
     if is_all:

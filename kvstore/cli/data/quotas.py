@@ -3,10 +3,6 @@
 Knows the blocking client and how results are written. A size is that of keys and values, without history.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import click
 
 from kvstore.base.codes import MAX_USAGE_CHILDREN
@@ -17,9 +13,7 @@ from kvstore.cli.options import Invocation
 from kvstore.cli.output import size_text
 from kvstore.cli.params import POSITIVE, Size
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
-
-if TYPE_CHECKING:
-    from kvstore.client import Quota
+lazy from kvstore.client import Quota
 
 
 @click.command("du")

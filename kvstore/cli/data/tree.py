@@ -4,8 +4,6 @@ They know the blocking client and how results are written. Slashes at the ends o
 one command shows is from one revision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 

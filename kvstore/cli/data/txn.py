@@ -4,11 +4,9 @@ Each statement is split as a shell would split it. A small click command then pa
 look like those of put, get and del. This module knows the blocking client and how results are written.
 """
 
-from __future__ import annotations
-
 import io
 import shlex
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import click
 
@@ -20,10 +18,8 @@ from kvstore.cli.moments import MESSAGE
 from kvstore.cli.options import Invocation, read_at_most
 from kvstore.cli.params import NOT_NEGATIVE, POSITIVE
 from kvstore.system.this_system import bytes_of, text_of
-
-if TYPE_CHECKING:
-    from kvstore.client import Compare, KeyValue, Operation, TxnResult
-    from kvstore.client.ops.txn import OperationResult, Sign
+lazy from kvstore.client import Compare, DeleteResult, KeyValue, Operation, PutResult, RangeResult, TxnResult
+lazy from kvstore.client.ops.txn import OperationResult, Sign
 
 NUMBERS = ("version", "create", "mod", "lease")
 SIGNS = ("=", "!=", ">", "<")
@@ -134,7 +130,6 @@ def _number_command(name: str) -> click.Command:
     @click.argument("number", type=NOT_NEGATIVE)
     @click.option("--prefix", is_flag=True)
     def command(key: str, sign: str, number: int, prefix: bool) -> Compare:
-        from kvstore.client import Compare
 
         compare = {
             "version": Compare.version,
@@ -153,7 +148,6 @@ def _number_command(name: str) -> click.Command:
 @click.argument("value")
 @click.option("--prefix", is_flag=True)
 def _value(key: str, sign: str, value: str, prefix: bool) -> Compare:
-    from kvstore.client import Compare
 
     return Compare.value(key_bytes(key), cast("Sign", sign), bytes_of(value), prefix=prefix)
 
@@ -161,7 +155,6 @@ def _value(key: str, sign: str, value: str, prefix: bool) -> Compare:
 @click.command("exists", add_help_option=False)
 @click.argument("key")
 def _exists(key: str) -> Compare:
-    from kvstore.client import Compare
 
     return Compare.exists(key_bytes(key))
 
@@ -169,7 +162,6 @@ def _exists(key: str) -> Compare:
 @click.command("absent", add_help_option=False)
 @click.argument("key")
 def _absent(key: str) -> Compare:
-    from kvstore.client import Compare
 
     return Compare.is_absent(key_bytes(key))
 
@@ -185,7 +177,6 @@ def _absent(key: str) -> Compare:
 @click.option("--ignore-value", is_flag=True)
 @click.option("--ignore-lease", is_flag=True)
 def _put(key: str, value: str | None, **options: Any) -> Operation:
-    from kvstore.client import Operation
 
     if (value is None) is not options["ignore_value"]:
         raise click.UsageError("put needs either a VALUE or --ignore-value")
@@ -198,7 +189,6 @@ def _put(key: str, value: str | None, **options: Any) -> Operation:
 @click.option("--keys-only", is_flag=True)
 @click.option("--limit", type=POSITIVE)
 def _get(key: str, prefix: bool, keys_only: bool, limit: int | None) -> Operation:
-    from kvstore.client import Operation
 
     if prefix:
         return Operation.prefix(key_bytes(key), keys_only=keys_only, limit=limit or 0)
@@ -212,7 +202,6 @@ def _get(key: str, prefix: bool, keys_only: bool, limit: int | None) -> Operatio
 @click.option("--prefix", is_flag=True)
 @click.option("--previous", is_flag=True)
 def _delete(key: str, prefix: bool, previous: bool) -> Operation:
-    from kvstore.client import Operation
 
     if prefix and not key:
         # An unset variable in a script would delete the whole store.
@@ -235,8 +224,6 @@ _OPERATIONS: dict[str, click.Command] = {"put": _put, "get": _get, "del": _delet
 
 def _write(result: OperationResult) -> None:
     """Writes a result as put, get and del do. For a missing key, writes nothing."""
-    from kvstore.client import DeleteResult, KeyValue, PutResult, RangeResult
-
     if isinstance(result, PutResult):
         if result.previous is not None:
             _write_items([result.previous])
@@ -260,7 +247,6 @@ def _json(result: TxnResult) -> dict[str, object]:
 
 
 def _result_json(result: OperationResult) -> object:
-    from kvstore.client import DeleteResult, KeyValue, PutResult, RangeResult
 
     if isinstance(result, PutResult):
         return {"previous": None if result.previous is None else item_json(result.previous)}

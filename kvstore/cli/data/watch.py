@@ -3,11 +3,8 @@
 Knows the blocking client and how results are written.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING
 
 import click
 
@@ -16,9 +13,7 @@ from kvstore.cli.data.child import CommandAfterDashes, check_command, run_for_ev
 from kvstore.cli.data.kv import item_json, key_bytes, path_bytes
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import POSITIVE
-
-if TYPE_CHECKING:
-    from kvstore.client import Event
+lazy from kvstore.client import Event
 
 EVENT_NAMES = ("put", "delete")
 

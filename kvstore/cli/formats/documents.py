@@ -1,7 +1,5 @@
 """Chooses among the documents of one file, as YAML and Spring's properties have them. Pure."""
 
-from __future__ import annotations
-
 from kvstore.cli.formats.tree import WHOLE_FILE
 from kvstore.errors import TreeError
 

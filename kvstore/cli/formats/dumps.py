@@ -3,18 +3,15 @@
 A dump is JSON. Its values are in Base64. Its keys are paths, which are stored unchanged below the prefix.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import json
 
 from kvstore.cli.formats.tree import WHOLE_FILE, Item, check_total, normal_prefix
 from kvstore.errors import TreeError
-
-if TYPE_CHECKING:
-    from kvstore.client import KeyValue
+lazy from kvstore.client import KeyValue
 
 DUMPS = ("consul", "etcd")
 # What `consul kv export` writes, and what Consul's HTTP API answers.
@@ -94,8 +91,6 @@ def _check_whole(rows: list[dict[str, Any]], tree: dict[str, Any]) -> None:
 
 def dump_of(items: Sequence[KeyValue], root: bytes, store: str) -> bytes:
     """Returns a dump with keys relative to `root`. Raises TreeError for a key the format cannot hold."""
-    import json
-
     rows: list[dict[str, object]] = []
     for item in items:
         key, value = item.key.removeprefix(root).removeprefix(b"/"), base64.b64encode(item.value).decode()

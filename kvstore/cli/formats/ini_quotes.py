@@ -4,8 +4,6 @@ PHP and MySQL cut or compute some values unless they have quotes. To configparse
 value. So only the user knows how such a value must be written.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Many programs take the first rule that matches. If `/**` is sorted before `/reports/**`, it hides that rule.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from typing import Any, Final

@@ -1,8 +1,6 @@
 """Reads what `assent get -w json` writes, for one key or for a prefix. Its keys are whole, unlike an
 export's."""
 
-from __future__ import annotations
-
 import base64
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

@@ -3,8 +3,6 @@
 The environment of the command is never asked: a file must not be able to copy its secrets into the store.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

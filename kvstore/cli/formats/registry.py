@@ -4,13 +4,12 @@ Each format has a module that turns text into a tree and a tree into text. They 
 needed. Ambiguous or invalid input raises a TreeError that names the place and the cause.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import ModuleType
 
 from kvstore.base.lookalikes import why_no_settings
 from kvstore.cli.formats.tree import Tree
+lazy from kvstore.cli.formats import flat, json_toml, yaml
 
 FORMATS = ("json", "toml", "yaml", "env", "properties", "ini")
 TYPED_FORMATS = ("json", "toml", "yaml")  # in the others, every value is a text
@@ -41,14 +40,9 @@ def dump(tree: Tree, format_name: str, **options: str) -> bytes:
 
 def _module_of(format_name: str) -> ModuleType:
     if format_name in ("json", "toml"):
-        from kvstore.cli.formats import json_toml
-
         return json_toml
     if format_name == "yaml":
-        from kvstore.cli.formats import yaml
-
         return yaml
-    from kvstore.cli.formats import flat
 
     return flat
 

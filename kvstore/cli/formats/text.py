@@ -1,7 +1,5 @@
 """Turns the bytes of a file into text, and refuses what only looks like plain text. Pure."""
 
-from __future__ import annotations
-
 import json
 
 from kvstore.base.lookalikes import problem_of, why_no_settings

@@ -4,8 +4,6 @@ A key holds only text, and an export judges the type by that text. The notes nam
 which may be secrets.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterable, Iterator
 from typing import Any

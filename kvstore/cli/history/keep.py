@@ -1,12 +1,10 @@
 """history keep, list and release: the paths that keep their history. They know the blocking client."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import click
 
@@ -22,10 +20,9 @@ from kvstore.cli.times import format_time
 from kvstore.client.history_results import time_of
 from kvstore.protocol.key_paths import SEPARATOR, normal_path
 from kvstore.system.this_system import text_of
-
-if TYPE_CHECKING:
-    from kvstore.client import Client, KeptPath
-    from kvstore.client.history_results import PendingBounds
+lazy from kvstore.client import Client, KeptPath
+lazy from kvstore.client.history_results import PendingBounds
+lazy from kvstore.client.ops.upkeep import would_drop_steps
 
 DELAY_SECONDS: Final = 600  # in which a slip of a script or a remote command can be taken back
 _YES = click.option("-y", "--yes", is_flag=True, help="Do not ask, and discard at once.")
@@ -178,7 +175,6 @@ def _change(
 
 
 def _say_how_much(client: Client, kept: KeptPath, bounds: _Bounds) -> None:
-    from kvstore.client.ops.upkeep import would_drop_steps
 
     count, size_bytes = kept.revisions, kept.size_bytes
     if bounds.seconds:

@@ -1,10 +1,8 @@
 """log and diff: who changed the keys below a path, when, and how. They know the blocking client."""
 
-from __future__ import annotations
-
 import sys
 from datetime import datetime
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 import click
 
@@ -20,9 +18,7 @@ from kvstore.cli.progress import Progress
 from kvstore.cli.times import format_time
 from kvstore.client.history.log import after
 from kvstore.protocol.key_paths import SEPARATOR, is_at_or_below, normal_path
-
-if TYPE_CHECKING:
-    from kvstore.client import Client, Log, LogEntry
+lazy from kvstore.client import Client, Log, LogEntry
 
 _KEYS_ON_TERMINAL: Final = (
     10  # of one revision, so that a large delete does not push its author off the screen

@@ -1,9 +1,7 @@
 """history purge: takes the earlier values of a key or a path out of the history, and off the disks."""
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import click
 
@@ -18,9 +16,7 @@ from kvstore.client.history.spans import keys_of
 from kvstore.errors import PermissionDenied, TooLarge
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import SEPARATOR
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
+lazy from kvstore.client import Client
 
 
 class _Below(NamedTuple):

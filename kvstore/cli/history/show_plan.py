@@ -1,16 +1,12 @@
 """Writes a plan and its result, for people and as JSON."""
 
-from __future__ import annotations
-
 from itertools import groupby
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.cli import escapes, output
 from kvstore.cli.history import show
 from kvstore.client.history_results import lease_note, list_hint
-
-if TYPE_CHECKING:
-    from kvstore.client import Applied, KeyChange, Plan
+lazy from kvstore.client import Applied, KeyChange, Plan
 
 _HINTS: Final = {
     "changed_since": "--force takes changed keys, too",

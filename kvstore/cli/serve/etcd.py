@@ -1,7 +1,5 @@
 """etcd: serve clients of etcd, in front of any Assent cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -10,19 +8,25 @@ import socket
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from kvstore.cli.options import Invocation
 from kvstore.cli.params import parse_address
 from kvstore.cli.serve.startup import log_format_option, log_level_option
-
-if TYPE_CHECKING:
-    from kvstore.client import AsyncClient, ClusterMismatch
-    from kvstore.etcd.proxy import Proxy
-    from kvstore.etcd.server.server import Server
-    from kvstore.protocol.endpoints import Endpoint
+lazy from kvstore.cli.serve.startup import begin_log, ending_signals, load_certificate, open_port
+lazy from kvstore.client import AssentError, AsyncClient, ClusterMismatch
+lazy from kvstore.etcd.contact import BEAT_SECONDS, revision_call
+lazy from kvstore.etcd.counters import CallCounters
+lazy from kvstore.etcd.proxy import Proxy
+lazy from kvstore.etcd.server.server import MAX_CONNECTIONS, Server
+lazy from kvstore.etcd.server.workers import Processes
+lazy from kvstore.etcd.services.table import BY_PATH
+lazy from kvstore.process.loop import ending_if_stuck, new_loop
+lazy from kvstore.process.memory import collect_and_freeze, keep_freed_memory, use_large_pages
+lazy from kvstore.process.open_files import connections_of_proxy
+lazy from kvstore.protocol.endpoints import Endpoint
+lazy from kvstore.system.key_files import ROOT
 
 log = logging.getLogger("assent.etcd")
 
@@ -95,15 +99,6 @@ def etcd(
     former ones stay in use, and the log says certificate_refused. SIGTERM ends streams at once, and gives
     other calls two seconds.
     """
-    from kvstore.cli.serve.startup import begin_log, ending_signals, load_certificate, open_port
-    from kvstore.etcd.counters import CallCounters
-    from kvstore.etcd.proxy import Proxy
-    from kvstore.etcd.server.server import MAX_CONNECTIONS, Server
-    from kvstore.etcd.server.workers import Processes
-    from kvstore.etcd.services.table import BY_PATH
-    from kvstore.process.loop import ending_if_stuck, new_loop
-    from kvstore.process.open_files import connections_of_proxy
-
     needs_login = _needs_login(invocation)
     may_be_open = insecure or tls_client_ca or (needs_login and tls_cert)
     danger = "" if may_be_open else _DANGER_OF_LOGINS if needs_login else _DANGER
@@ -137,8 +132,6 @@ def etcd(
 def _needs_login(invocation: Invocation) -> bool | None:
     """Returns whether clients must log in, or None without keys. With root's key they must, or the cluster
     would be open to everybody. With another user's key, everybody is served with that user's rights."""
-    from kvstore.system.key_files import ROOT
-
     return None if invocation.keys is None else invocation.keys.name == ROOT
 
 
@@ -178,8 +171,6 @@ async def _serve_cluster(invocation: Invocation, server: Server) -> None:
     Raises ClusterMismatch or RevisionWentBack for a cluster that is behind the former one: clients would miss
     its changes, and notice nothing.
     """
-    from kvstore.etcd.contact import BEAT_SECONDS
-
     proxy = server.proxy
     await _start(proxy, server, invocation.endpoints)
     revision = 0
@@ -207,9 +198,6 @@ async def _serve_cluster(invocation: Invocation, server: Server) -> None:
 
 async def _revision_of(invocation: Invocation, other: ClusterMismatch) -> int:
     """Returns the revision of the other cluster, or 0 while it does not serve."""
-    from kvstore.client import AssentError
-    from kvstore.etcd.contact import revision_call
-
     with suppress(AssentError):
         async with invocation.async_client() as client:
             revision: int = (await client.lowlevel.ask(revision_call(), None)).revision
@@ -225,7 +213,6 @@ async def _start(proxy: Proxy, server: Server, endpoints: tuple[str, ...]) -> No
     A proxy beside a node listens only once that node has answered. While the node loads its store, clients
     are better off at another address that they know.
     """
-    from kvstore.process.memory import collect_and_freeze, keep_freed_memory, use_large_pages
 
     async def listen() -> None:
         await server.start()

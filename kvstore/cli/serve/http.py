@@ -1,7 +1,5 @@
 """http: metrics, health and the web UI, for programs and browsers."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging
@@ -10,7 +8,7 @@ import signal
 import socket
 from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,11 +16,18 @@ from kvstore.cli.options import Invocation
 from kvstore.cli.params import parse_address
 from kvstore.cli.serve.startup import log_format_option, log_level_option
 from kvstore.process.proxies import EXPECTED, parse_proxy
-
-if TYPE_CHECKING:
-    from kvstore.process.tls import Certificate
-    from kvstore.protocol.endpoints import Endpoint
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.cli.serve.startup import begin_log, ending_signals, load_certificate, open_port
+lazy from kvstore.client import ClusterMismatch
+lazy from kvstore.http.app import App
+lazy from kvstore.http.optional_packages import remedy_if_missing
+lazy from kvstore.http.server import serve
+lazy from kvstore.http.ui.request_protection import Protection
+lazy from kvstore.process.loop import ending_if_stuck
+lazy from kvstore.process.memory import collect_and_freeze
+lazy from kvstore.process.open_files import raise_open_files
+lazy from kvstore.process.tls import Certificate
+lazy from kvstore.protocol.endpoints import Endpoint, parse_endpoint
+lazy from kvstore.system.key_files import ROOT, ClientKeys
 
 log = logging.getLogger("assent.http")
 
@@ -102,12 +107,8 @@ def http(ctx: click.Context, /, log_format: str, log_level: str, **flags: Any) -
     With root's key file and one of --tls-cert, --proxy and --edit, users log in to the web UI with their
     passwords, and each has its own rights there.
     """
-    from kvstore.http.optional_packages import remedy_if_missing
-
     if remedy := remedy_if_missing():
         raise click.ClickException(f"this command needs more packages: {remedy}")
-    from kvstore.cli.serve.startup import begin_log
-    from kvstore.process.open_files import raise_open_files
 
     begin_log("http", flags["beside"], log_level, log_format)
     raise_open_files()
@@ -127,9 +128,6 @@ def _run(
     published: bool,
     beside: str | None,
 ) -> None:
-    from kvstore.cli.serve.startup import ending_signals, load_certificate, open_port
-    from kvstore.process.loop import ending_if_stuck
-    from kvstore.system.key_files import ROOT
 
     certificate = load_certificate(tls_cert, tls_key, server="http")
     keys, is_beside, needs_https = invocation.keys, beside is not None, bool(certificate or proxy)
@@ -166,8 +164,6 @@ def _run(
 def own_names(listen: Endpoint, hosts: str, endpoints: Iterable[str]) -> list[str]:
     """Returns the host names that requests to this server may use. The hosts of the endpoints are included:
     they resolve to the nodes, so no other site can have them."""
-    from kvstore.protocol.endpoints import parse_endpoint
-
     further = [name.strip() for name in hosts.split(",") if name.strip()]
     return [listen.host, *further, *(parse_endpoint(each).host for each in endpoints if "tcp://" in each)]
 
@@ -175,8 +171,6 @@ def own_names(listen: Endpoint, hosts: str, endpoints: Iterable[str]) -> list[st
 def why_closed(keys: ClientKeys | None, *, is_open: bool, is_beside: bool) -> str:
     """Returns why the web UI shows no keys, or "" if it shows them. Every visitor sees what this client may
     read."""
-    from kvstore.system.key_files import ROOT
-
     if is_open:
         return "This server can be reached from other machines, so it shows no keys"
     if keys is not None and (is_beside or keys.name == ROOT):
@@ -202,12 +196,6 @@ async def _serve(
 ) -> None:
     """Serves until one of these signals comes, or until the node that started this process ends. `policy`
     is for the App."""
-    from kvstore.client import ClusterMismatch
-    from kvstore.http.app import App
-    from kvstore.http.server import serve
-    from kvstore.http.ui.request_protection import Protection
-    from kvstore.process.memory import collect_and_freeze
-
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
 

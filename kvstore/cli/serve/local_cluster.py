@@ -5,8 +5,6 @@ decides how many nodes there are, and at which ports. Later starts read that fro
 the file `cluster.json`: a node that was rebuilt has no list of the first members.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -24,6 +22,13 @@ from kvstore.protocol.endpoints import parse_endpoint
 from kvstore.system.durable_files import durable_file
 from raft.disk.data_directory import read_founding
 from raft.storage import StorageError
+lazy from kvstore.system.key_files import (
+    ClusterKeys,
+    new_pair,
+    read_cluster_keys,
+    write_client_keys,
+    write_cluster_keys,
+)
 
 DEFAULT_DIRECTORY = Path("assent-data")
 FIRST_PORT = 7001
@@ -97,14 +102,6 @@ class LocalCluster:
 
     def make_keys(self) -> None:
         """Writes the key files that do not exist yet."""
-        from kvstore.system.key_files import (
-            ClusterKeys,
-            new_pair,
-            read_cluster_keys,
-            write_client_keys,
-            write_cluster_keys,
-        )
-
         if not self.is_encrypted:
             keys = ClusterKeys(new_pair(), endpoints=tuple(self.endpoints))
             write_cluster_keys(self.cluster_keys_file, keys)

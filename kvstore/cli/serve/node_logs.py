@@ -1,7 +1,5 @@
 """What `assent up` shows of the log files of its nodes. A user may delete these files at any time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path

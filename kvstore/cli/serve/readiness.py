@@ -3,8 +3,6 @@
 The Procfile runs this module with the directory of the nodes, their endpoints, and their web UIs' addresses.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal
@@ -16,15 +14,13 @@ from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy from http.client import HTTPConnection, HTTPException
 
 from kvstore.errors import AssentError
 from kvstore.http.optional_packages import remedy_if_missing
 from raft.disk.data_directory import read_founding
 from raft.storage import StorageError
-
-if TYPE_CHECKING:
-    from kvstore.client import Client, NodeStatus
+lazy from kvstore.client import Client, NodeStatus, logger
 
 SERVE_SECONDS = 30.0
 LOOK_SECONDS = 0.1
@@ -81,8 +77,6 @@ def ready_line(pages: Sequence[str], cluster_id: str) -> str:
 
 def _metrics_at(address: str) -> str | None:
     """Returns None while nothing serves there, or a web UI has no answer from its node."""
-    from http.client import HTTPConnection, HTTPException
-
     with suppress(OSError, HTTPException), closing(HTTPConnection(address, timeout=_PAGE_SECONDS)) as server:
         server.request("GET", "/metrics")
         text = server.getresponse().read(1 << 20).decode(errors="replace")
@@ -129,7 +123,6 @@ def _end_with_parent() -> None:
 
 
 def _announce(directory: str, endpoints: str, pages: str) -> None:
-    from kvstore.client import Client, logger
 
     logger.losses_need_handler = True
     names = [f"n{number}" for number, _ in enumerate(endpoints.split(","), 1)]

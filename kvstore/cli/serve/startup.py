@@ -4,21 +4,22 @@ Like a node, they wait until the host name in their address resolves to this mac
 tell whether other machines will reach them.
 """
 
-from __future__ import annotations
-
 import logging
 import select
 import signal
 import socket
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
+lazy from pathlib import Path
 
 import click
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from kvstore.process.tls import Certificate
-    from kvstore.protocol.endpoints import Endpoint
+lazy from kvstore.client import logger
+lazy from kvstore.node.await_own_names import await_hosts
+lazy from kvstore.process.listen import bind
+lazy from kvstore.process.logs import configure
+lazy from kvstore.process.signals import stopping_signals
+lazy from kvstore.process.tls import Certificate
+lazy from kvstore.protocol.endpoints import Endpoint, reach
 
 log = logging.getLogger("assent.processes")
 
@@ -37,17 +38,12 @@ log_level_option = click.option(
 
 def begin_log(server: str, beside: str | None, level: str, format_name: str) -> None:
     """`beside` is the node that runs this process, if one does."""
-    from kvstore.client import logger
-    from kvstore.process.logs import configure
-
     logger.quiet_outage_seconds = QUIET_OUTAGE_SECONDS
     configure(f"{beside}/{server}" if beside else server, level, format_name)
 
 
 def ending_signals() -> set[signal.Signals]:
     """Returns the signals that end this program. Until the caller handles them, they end it at once."""
-    from kvstore.process.signals import stopping_signals
-
     found = stopping_signals()
     for number in found:
         signal.signal(number, _end)
@@ -67,7 +63,6 @@ def load_certificate(
         return None
     if file is None or key is None:
         raise click.UsageError("TLS needs both --tls-cert and --tls-key.")
-    from kvstore.process.tls import Certificate
 
     return Certificate(file, key, client_authority, server)
 
@@ -80,8 +75,6 @@ def open_port(listen: Endpoint, danger: str, lifeline: int | None, processes: in
 
     Raises UsageError for an address that others can reach, OwnNameUnknown and AddressUnusable.
     """
-    from kvstore.node.await_own_names import await_hosts
-    from kvstore.process.listen import bind
 
     def has_to_end() -> bool:
         return lifeline is not None and bool(select.select([lifeline], [], [], 0.0)[0])
@@ -94,7 +87,6 @@ def open_port(listen: Endpoint, danger: str, lifeline: int | None, processes: in
 
 
 def _refuse_if_open(listen: Endpoint, danger: str) -> None:
-    from kvstore.protocol.endpoints import reach
 
     if danger and (why := reach(listen, is_asked_again=True)):
         raise click.UsageError(

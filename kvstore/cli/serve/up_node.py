@@ -3,8 +3,6 @@
 The node's standard input is a pipe that only the command holds open, and nobody writes to it.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Completes the access to an etcd from the variables that etcdctl reads, and from the terminal."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

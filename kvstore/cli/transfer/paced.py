@@ -3,23 +3,20 @@
 Knows the blocking client, and nothing of files.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.errors import PermissionDenied, Throttled, TooLarge
 from kvstore.protocol import prefix_range
-
-if TYPE_CHECKING:
-    from kvstore.client import Client, KeyValue
-    from kvstore.client.steps import Steps
-
+lazy from kvstore.client import Client, KeyValue, Operation
+lazy from kvstore.client.history.survey import SURVEYED_KEYS, survey_steps
+lazy from kvstore.client.ops.packing import in_groups, pieces_of
+lazy from kvstore.client.steps import Steps
 
 PIECE_BYTES: Final = 256 << 10  # what a request or an answer should carry
 _BYTES_PER_TIMEOUT: Final = 64 << 10
@@ -100,9 +97,6 @@ class Paced:
 
         Each record comes with its place. Two places follow each other only if no key is stored between them.
         """
-        from kvstore.client.history.survey import SURVEYED_KEYS, survey_steps
-        from kvstore.client.ops.packing import pieces_of
-
         stored, unknown, offset = [], [], 0
         starts = sorted(path + below for path in paths)
         # An answer may have twice as many keys as are sought.
@@ -124,8 +118,6 @@ class Paced:
     def _read_at_once(
         self, paths: Sequence[bytes], below: bytes, size_bytes: int, places: Mapping[bytes, int]
     ) -> Iterator[tuple[bytes, KeyValue]]:
-        from kvstore.client import Operation
-        from kvstore.client.ops.packing import in_groups
 
         if below and len(paths) == 1:
             yield from ((paths[0], item) for item in self.prefix(paths[0] + below, keys_only=True))

@@ -1,7 +1,5 @@
 """Reads an export as `import` would, and names what would not come back. Knows the formats, and no store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvstore.cli.formats import registry
@@ -11,6 +9,7 @@ from kvstore.cli.formats.text import decode
 from kvstore.cli.formats.tree import Item, flatten
 from kvstore.errors import TreeError
 from kvstore.system.this_system import text_of
+lazy from kvstore.cli.formats.flat import ini_options
 
 
 def notes_on_export(
@@ -39,8 +38,6 @@ def _read(
     data: bytes, format_name: str, prefix: str, stored: list[Item], quotes: str
 ) -> tuple[dict[bytes, bytes], dict[bytes, bytes]]:
     """Returns the keys of an import, and, where it matters, those of an import with --keep-types."""
-    from kvstore.cli.formats.flat import ini_options
-
     options = ini_options(quotes) if format_name == "ini" else {}
     tree = registry.parse(decode(data, "the file"), format_name, **options)
     if tree == {} and format_name == "toml":

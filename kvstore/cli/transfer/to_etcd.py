@@ -5,13 +5,11 @@ Knows both sides of a mirror. It can be repeated: then it only changes what diff
 An export leaves a mark in etcd, by which the next run knows what others have changed since.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import asdict, dataclass
 from itertools import chain, islice, product
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.cli import output
 from kvstore.cli.progress import Progress
@@ -25,9 +23,7 @@ from kvstore.move.etcd_users import ROOT, Accounts
 from kvstore.move.export_mark import PARTIAL, Mark, State
 from kvstore.move.mirror import Mirror, oldest_kept, shown, warn_of_ended
 from kvstore.move.room import check_etcd, check_other
-
-if TYPE_CHECKING:
-    from kvstore.cli.options import Invocation
+lazy from kvstore.cli.options import Invocation
 
 MARGIN: Final = 1_000_000_000  # by which etcd's revision is advised to exceed this cluster's
 _SHOWN: Final = 3  # keys, users and roles in a refusal

@@ -3,8 +3,6 @@
 May know: the client whose calls these are, and the tag of a body. Only root's key may send tags.
 """
 
-from __future__ import annotations
-
 from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.leases import AsyncLeaseKeeper
 from kvstore.client.arguments import Seconds

@@ -4,8 +4,6 @@ The methods that it shares with `Client` are in `ops/methods.py` and `common/cli
 and its answer received is in `requester.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time
@@ -36,6 +34,7 @@ from kvstore.client.results import (
 )
 from kvstore.client.steps import Steps
 from kvstore.protocol.watch import ClusterEvent
+lazy from kvstore.client.aio.namespace import AsyncClientOfPart
 
 type Function[Result] = Callable[[Attempt["AsyncClient"]], Awaitable[Result]]
 
@@ -166,7 +165,6 @@ class AsyncClient(AsyncRequester):
     # -- a part of the store ---------------------------------------------------------------------------
 
     def _under(self, path: str | bytes) -> AsyncClient:
-        from kvstore.client.aio.namespace import AsyncClientOfPart
 
         return AsyncClientOfPart(self, path)
 

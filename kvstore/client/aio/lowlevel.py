@@ -4,12 +4,11 @@ May know: the client's private members, the steps, the clock and the event loop.
 change in any release.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import socket
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.common.lowlevel import BaseLowLevel
@@ -18,13 +17,10 @@ from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Send
 from kvstore.errors import Compacted, Overloaded
 from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, ClientLoad, encode_verb
 from kvstore.protocol.limits import Bound
-
-if TYPE_CHECKING:
-    import socket
-
-    from kvstore.client.aio.client import AsyncClient  # noqa: F401 - the base class names it
-    from kvstore.client.engine.watches import Watches
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.client.aio.client import AsyncClient  # noqa: F401 - a base class names it
+lazy from kvstore.client.aio.private_link import PrivateLink
+lazy from kvstore.client.engine.watches import Watches
+lazy from kvstore.system.key_files import ClientKeys
 
 
 class AsyncLowLevel(BaseLowLevel["AsyncClient"]):
@@ -49,8 +45,6 @@ class AsyncLowLevel(BaseLowLevel["AsyncClient"]):
 
     def use_door(self, door: socket.socket) -> None:
         """Connects to the first endpoint through the door of the node whose child this process is."""
-        from kvstore.client.aio.private_link import PrivateLink
-
         self._client._running_loop()
         engine = self._client._engine
         engine.connections.private = PrivateLink(door, self.links.configured[0], engine, self.pump_soon)

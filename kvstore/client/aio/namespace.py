@@ -3,8 +3,6 @@
 May know: the client of the whole store. Keys are translated in `client/ops/namespace.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

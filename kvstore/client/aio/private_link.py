@@ -4,8 +4,6 @@ May know: the engine and the event loop. The core uses them like any other conne
 If none can be made, the endpoint is connected to in the ordinary way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

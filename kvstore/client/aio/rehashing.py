@@ -1,15 +1,11 @@
 """Replaces the hash of a password that comes from etcd, for the servers that check logins."""
 
-from __future__ import annotations
-
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.client.ops.users import rehash_call, users_call
 from kvstore.errors import AssentError
-
-if TYPE_CHECKING:
-    from kvstore.client import AsyncClient, User, UserList
+lazy from kvstore.client import AsyncClient, User, UserList
 
 log = logging.getLogger("assent.audit")
 

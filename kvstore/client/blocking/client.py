@@ -4,13 +4,11 @@ The methods that it shares with `AsyncClient` are in `ops/methods.py` and `commo
 sent and its answer awaited is in `requester.py`.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from kvstore import client as on_demand
 from kvstore import errors
@@ -35,9 +33,10 @@ from kvstore.client.results import (
 from kvstore.client.steps import Steps
 from kvstore.protocol.watch import ClusterEvent
 from kvstore.system.lease_clock import lease_now
-
-if TYPE_CHECKING:
-    from kvstore.client.blocking.leases import Lease, LeaseKeeper
+lazy from kvstore.client.blocking.leases import Lease, LeaseKeeper
+lazy from kvstore.client.blocking.namespace import ClientOfPart
+lazy from kvstore.client.engine.keepalive import renew_if_late
+lazy from kvstore.client.ops.atomic import Attempt, Attempts
 
 type Function[Result] = Callable[[on_demand.Attempt[Client]], Result]
 
@@ -101,8 +100,6 @@ class Client(Requester):
 
         AsyncClient takes a coroutine function, which must await its reads, and may await its writes.
         """
-        from kvstore.client.ops.atomic import Attempt, Attempts
-
         attempts = Attempts(function, self._timeout_or_default(timeout_seconds))
         while True:
             attempt: Attempt[Client] = Attempt(self.lowlevel.run, timeout_seconds, None)
@@ -168,7 +165,6 @@ class Client(Requester):
         on_lost: Callable[[], object] | None,
         timeout_seconds: Seconds | None,
     ) -> Lease:
-        from kvstore.client.engine.keepalive import renew_if_late
 
         check_function("on_lost", on_lost, may_be_awaited=False)
         keeper, asked_at = self._keeper(), lease_now()
@@ -179,8 +175,6 @@ class Client(Requester):
     def _keeper(self) -> LeaseKeeper:
         self._follow_fork()
         if (keeper := self._lease_keeper) is None:
-            from kvstore.client.blocking.leases import LeaseKeeper  # a short command needs none
-
             with self._lock:
                 keeper = self._lease_keeper = self._lease_keeper or LeaseKeeper(self)
         keeper.serve(self)
@@ -189,7 +183,6 @@ class Client(Requester):
     # -- a part of the store ---------------------------------------------------------------------------
 
     def _under(self, path: str | bytes) -> Client:
-        from kvstore.client.blocking.namespace import ClientOfPart
 
         return ClientOfPart(self, path)
 

@@ -4,22 +4,18 @@ May know: the client's private members, the steps and the clock. It is not for u
 release.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kvstore.client.arguments import Seconds
 from kvstore.client.common.lowlevel import BaseLowLevel
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import AGAIN_SECONDS, Ask, Begin, Change, Finish, Send, Sleep, Step, Steps
 from kvstore.errors import Compacted, Overloaded
-
-if TYPE_CHECKING:
-    from kvstore.client.blocking.client import Client  # noqa: F401 - the base class names it
-    from kvstore.client.ops.paging import Pager
-    from kvstore.client.range_results import RangeResult
+lazy from kvstore.client.blocking.client import Client  # noqa: F401 - a base class names it
+lazy from kvstore.client.ops.paging import Pager
+lazy from kvstore.client.range_results import RangeResult
 
 
 class LowLevel(BaseLowLevel["Client"]):

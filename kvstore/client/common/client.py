@@ -5,8 +5,6 @@ The requests, such as put() and get(), are in `ops/methods.py`. What is abstract
 twice, in `blocking/` and `aio/`.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -30,6 +28,7 @@ from kvstore.client.ops.tree import named_path
 from kvstore.client.results import State, WatchBatch
 from kvstore.errors import AssentError
 from kvstore.protocol.watch import ClusterEvent
+lazy from kvstore.client.ops.cluster import AsyncCluster, Cluster
 
 CLOSE_SECONDS: Final = 0.25
 STATUS_ALL_SECONDS: Final = 1.0
@@ -339,8 +338,6 @@ class BaseClient(Methods[AnyClient]):
     @property
     def cluster(self) -> on_demand.Cluster[AnyClient]:
         """The commands for operators: members, the leader and snapshots."""
-        from kvstore.client.ops.cluster import AsyncCluster, Cluster
-
         make: Any = AsyncCluster if self._is_awaited else Cluster
         cluster: Cluster[AnyClient] = make(self._ask, self._lowlevel_run, self._engine.core.links.configured)
         return cluster

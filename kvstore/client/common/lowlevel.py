@@ -3,16 +3,12 @@
 May know: the client's private members. It is not for users, and may change in any release.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Generic, cast
+from typing import Any, Generic, cast
 
 from kvstore.client.both import AnyClient
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import Change
-
-if TYPE_CHECKING:
-    from kvstore.client.engine.links import Links
+lazy from kvstore.client.engine.links import Links
 
 
 class BaseLowLevel(Generic[AnyClient]):  # noqa: UP046

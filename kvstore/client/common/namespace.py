@@ -4,8 +4,6 @@ May know: the client of the whole store. Keys are translated in `ops/namespace.p
 checks the path, and passes its calls on, in its own `namespace.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -9,19 +9,15 @@ May know: key files, and the options and events of ZeroMQ for encrypted connecti
 - A program may run for years. So the key file is read again when a node refuses the keys that were in it.
 """
 
-from __future__ import annotations
-
 import os
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import zmq
 
 from kvstore.base.default_endpoints import KEYS_VARIABLE
 from kvstore.client.arguments import wrong
 from kvstore.client.engine.probe import NO_KEYS, WITH_KEYS
-
-if TYPE_CHECKING:
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.system.key_files import ClientKeys, KeyFileUnusable, read_client_keys
 
 # What a program may give as the keys of a client: the name of a key file, or the keys read from one.
 type Keys = str | os.PathLike[str] | ClientKeys
@@ -57,7 +53,6 @@ def read_keys(keys: Keys | None) -> ClientKeys | None:
     given = os.environ.get(KEYS_VARIABLE, "") if keys is None else keys
     if given == "":
         return None
-    from kvstore.system.key_files import ClientKeys, read_client_keys
 
     if isinstance(given, ClientKeys):
         return given
@@ -109,8 +104,6 @@ class KeyRing:
 
     def _read_again(self) -> bool:
         """Returns True if the key file has other keys now."""
-        from kvstore.system.key_files import KeyFileUnusable, read_client_keys
-
         if self._keys is None or not self._keys.path:
             return False
         try:

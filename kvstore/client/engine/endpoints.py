@@ -7,8 +7,6 @@ A client that was given other endpoints than those of its file learns nothing. I
 the cluster, which was restored with the same key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

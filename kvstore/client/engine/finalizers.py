@@ -3,8 +3,6 @@
 May know: the garbage collector. It calls the finalizers of a cycle in any order, and a socket's closes it.
 """
 
-from __future__ import annotations
-
 from weakref import finalize
 
 

@@ -7,18 +7,14 @@ calls back, and connects again. But a slow node answers on the old connection lo
 ends. The link then returns to the old connection, and the late answers count.
 """
 
-from __future__ import annotations
-
 from copy import copy
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.connection import Connection
 from kvstore.client.engine.link import Link, LinkState
-
-if TYPE_CHECKING:
-    from kvstore.client.engine.links import Links, Wire
-    from kvstore.client.ops.call import Call
+lazy from kvstore.client.engine.links import Links, Wire
+lazy from kvstore.client.ops.call import Call
 
 
 class Former(NamedTuple):

@@ -4,8 +4,6 @@ May know: lease ids, calls and errors; no socket, thread, clock or event loop. A
 lease. So a lease often outlives its holder's trust in it, and its keys would keep others waiting.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 

@@ -4,8 +4,6 @@ May know: watches, calls, the core that sends them, and time as it is passed in;
 answer means for its watch is decided in `watches.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -5,18 +5,14 @@ its sockets would stand still meanwhile. The look-up is loaded with the first en
 would take a good part of a short command's time.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import zmq
 
 from kvstore.client.engine.finalizers import outlive
-
-if TYPE_CHECKING:
-    from actors.host_lookup import NamedEndpoint, Names
+lazy from actors.host_lookup import NamedEndpoint, Names, await_address
 
 _WITHOUT_NAME: Final = re.compile(r"ipc:|tcp://(\[|[0-9.]+:)")
 
@@ -49,7 +45,6 @@ class NamedHosts:
             self._look_up(endpoint)
 
     def _look_up(self, endpoint: str) -> NamedEndpoint:
-        from actors.host_lookup import NamedEndpoint, Names
 
         named = NamedEndpoint(endpoint)
         if named.host:
@@ -65,7 +60,6 @@ class NamedHosts:
         """Names the hosts of these endpoints for which no address was found, if there are any."""
         if self._names is None:
             return None
-        from actors.host_lookup import NamedEndpoint
 
         hosts = dict.fromkeys(NamedEndpoint(endpoint).host for endpoint in endpoints)
         unknown = [host for host in hosts if self._names.lacks_address(host)]
@@ -113,7 +107,6 @@ def numeric_endpoint(endpoint: str, timeout_seconds: float) -> str:
     """
     if _WITHOUT_NAME.match(endpoint):
         return endpoint
-    from actors.host_lookup import await_address
 
     return await_address(endpoint, timeout_seconds)
 

@@ -4,15 +4,9 @@ May know: links, and time as it is passed in. While no leader is in reach, all k
 probed again every few milliseconds. The answers go to `links.py`.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.link import LinkState
-
-if TYPE_CHECKING:
-    from kvstore.client.engine.links import Links
+lazy from kvstore.client.engine.links import Links
 
 
 class LeaderSearch:

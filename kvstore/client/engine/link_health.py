@@ -3,16 +3,11 @@
 May know: what its own link is owed, and time as it is passed in. Judging changes nothing: the caller acts.
 """
 
-from __future__ import annotations
-
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.connection import NEVER
-
-if TYPE_CHECKING:
-    from kvstore.client.engine.link import Link
+lazy from kvstore.client.engine.link import Link
 
 
 class Verdict(Enum):

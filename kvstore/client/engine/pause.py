@@ -3,8 +3,6 @@
 May know: time as it is passed in.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

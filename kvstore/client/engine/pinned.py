@@ -4,8 +4,6 @@ May know: calls, links, and time as it is passed in. A call is *pinned* to a lin
 a link has yet to be found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from kvstore.client.engine.links import Link, Links, LinkState

@@ -3,8 +3,6 @@
 May know: calls and links, and changes neither.
 """
 
-from __future__ import annotations
-
 from kvstore import errors, protocol
 from kvstore.base.codes import LIMIT_TEXT
 from kvstore.client.engine.links import Link, Links, LinkState

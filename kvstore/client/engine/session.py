@@ -4,8 +4,6 @@
 May know: sequences; nothing of links, frames or time.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore import protocol

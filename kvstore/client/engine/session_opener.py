@@ -3,8 +3,6 @@
 May know: the session, calls, and times as they are passed in; nothing of links or queues.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Final

@@ -9,14 +9,13 @@ A client that cannot write must still read. An empty read, the trial, tells that
 trial has an answer, the barrier gets half of the time that the reads have left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
 from kvstore.client.engine.session import Session
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call, read_call
+lazy from kvstore.client.ops import txn
 
 MAX_WAIT_SECONDS: Final = 5.0  # for the barrier, while the cluster answers reads
 _NEVER: Final = float("inf")
@@ -66,8 +65,6 @@ class Settling:
 
 def _own_calls() -> tuple[Call, Call]:
     """Returns a barrier and a trial. Transactions without keys need no right, and make no revision."""
-    from kvstore.client.ops import txn  # slow to load, and most programs never come here
-
     calls = txn.writing_call([], [], [], _ignore), read_call(txn.transaction_call(txn.EMPTY).body, _ignore)
     for call in calls:
         call.is_internal, call.callback = True, _ignore

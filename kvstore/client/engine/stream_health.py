@@ -4,8 +4,6 @@ May know: subscribers, their streams, the health of links, and time as it is pas
 returns verdicts, on which `watches.py` acts.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

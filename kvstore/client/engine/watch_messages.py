@@ -3,8 +3,6 @@
 May know: the formats of messages, subscribers and their streams, and time as it is passed in; no watch.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 May know: a watch's past nodes, the core's links, and time as it is passed in; nothing of streams or history.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.client.engine.core import ClientCore

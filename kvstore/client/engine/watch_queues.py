@@ -4,8 +4,6 @@ May know: watches, batches and pages; no node, no connection and no time. Whethe
 is decided in `watches.py`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ May know: quotas and transactions. A node judges each revision alone. Without th
 later revision would leave the keys half written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import accumulate

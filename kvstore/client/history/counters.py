@@ -4,8 +4,6 @@ May know: stamps, and reads of the past. A counter looks like any number, but fr
 stamp of an addition says what it is.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ May know: the log, and reads of the past. The log names the keys that may differ
 does, is longer than the path, or names many keys, are all keys compared.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -3,8 +3,6 @@
 May know: calls, steps, and how these results are encoded.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import datetime
 from functools import partial

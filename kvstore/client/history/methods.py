@@ -4,8 +4,6 @@ May know: the steps of this folder. A method checks its arguments at once and re
 `@both.steps` has carried out with the method's `timeout_seconds`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from math import ceil

@@ -3,8 +3,6 @@
 May know: calls, steps and pages. A read goes to the store's own history first, and then to the kept paths.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime

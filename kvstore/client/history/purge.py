@@ -3,8 +3,6 @@
 May know: calls, steps and the log. A node purges one key at a time.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, NamedTuple
 

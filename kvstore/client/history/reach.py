@@ -3,18 +3,14 @@
 May know: the status of a node, kept paths, and how both count the bytes of the history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.client.history_results import KeptPath
 from kvstore.errors import BadRequest, PermissionDenied
 from kvstore.protocol.key_paths import is_at_or_below, normal_path
-
-if TYPE_CHECKING:
-    from kvstore.client import Client
+lazy from kvstore.client import Client
 
 _VERSION_BYTES: Final = 200  # of a version in the store's history, beside its key and value
 _ROW_BYTES: Final = 500  # the same in a kept path

@@ -3,8 +3,6 @@
 May know: paths and ranges of keys.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Literal, NamedTuple
 

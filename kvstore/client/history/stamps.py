@@ -3,8 +3,6 @@
 May know: calls, steps and batches of events. Streams carry no stamps, so only a watch that wants them pays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import islice

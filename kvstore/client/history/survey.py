@@ -3,8 +3,6 @@
 May know: calls and steps. A key costs a tenth as much in a range as in a read of its own.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

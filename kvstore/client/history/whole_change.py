@@ -5,8 +5,6 @@ their author: first near the keys of the known piece, and then in ever wider pre
 because of the user's rights or for lack of a mark, is sought in the neighbouring revisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

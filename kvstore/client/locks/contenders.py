@@ -7,8 +7,6 @@ the id of the key's own lease. Elections, semaphores, parties and barriers have 
 below the name are of no concern: settings, or the contenders for a longer name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -22,6 +20,7 @@ from kvstore.client.steps import Ask, Steps
 from kvstore.errors import AssentError, Compacted
 from kvstore.protocol.key_paths import AFTER, below
 from kvstore.protocol.leases import line_of_key
+lazy from kvstore.client.history.stamps import stamps_call
 
 READERS: Final = b"/read"
 WRITERS: Final = b"/write"
@@ -112,8 +111,6 @@ def find_first(name: bytes, timeout_seconds: float | None = None) -> Steps[Range
 
 def name_holder(name: bytes) -> Steps[str]:
     """Describes the holder of a lock. The text is empty if the lookup is refused or times out."""
-    from kvstore.client.history.stamps import stamps_call
-
     words = ""
     with suppress(AssentError):
         for first in (yield from find_first(name, NAMING_SECONDS)).items:

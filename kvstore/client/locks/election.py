@@ -3,8 +3,6 @@
 May know: locks and their contenders; no clock and no event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, ClassVar
 

@@ -12,8 +12,6 @@ Each contender waits only for the one right before it, so the end of one wakes o
 wakes looks again, also for its own key, which it may have lost meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import attrgetter

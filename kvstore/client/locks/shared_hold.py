@@ -5,8 +5,6 @@ shares a lock object. A method that has to wait is a generator. Nested holds sha
 client's threads and timers refer to it, so it refers to none of the objects that the program has.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from abc import ABC, abstractmethod

@@ -4,8 +4,6 @@ not succeed after an outage has taken any of that.
 May know: origins, and the holders and shared holds to which they lead; no request to the cluster.
 """
 
-from __future__ import annotations
-
 import threading
 
 from kvstore.client.errors import NotHeld

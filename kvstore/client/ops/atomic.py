@@ -7,8 +7,6 @@ All reads of an attempt are as of one revision. So a function never sees a state
 and an exception that it raises has a true reason. A function that only read needs no commit.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from time import monotonic

@@ -4,13 +4,12 @@ May know: calls and names. Each method says what the cluster should be like, so 
 cluster is already like that, there is no error.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import Any, BinaryIO, cast
+lazy from pathlib import Path
 
 from kvstore.base.codes import ADMIN, CLIENTS, NONCE_BYTES
 from kvstore.client import both
@@ -34,12 +33,15 @@ from kvstore.protocol.clients import (
     encode_verb,
 )
 from kvstore.protocol.endpoints import with_scheme
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from kvstore.client.aio.client import AsyncClient  # noqa: F401 - a base class names it
-    from kvstore.client.ops.snapshot import Progress, SavedSnapshot, TakenSnapshot
+lazy from kvstore.client.aio.client import AsyncClient  # noqa: F401 - a base class names it
+lazy from kvstore.client.ops.snapshot import (
+    Progress,
+    SavedSnapshot,
+    TakenSnapshot,
+    save_steps,
+    saving_to,
+    take_steps,
+)
 
 
 class Cluster(Commands[AnyClient]):
@@ -214,8 +216,6 @@ class Cluster(Commands[AnyClient]):
         timeout_seconds: Seconds,
     ) -> Iterator[Steps[SavedSnapshot]]:
         """Opens the target, and yields the steps that fill it."""
-        from kvstore.client.ops.snapshot import save_steps, saving_to
-
         endpoints = self._endpoints if endpoint is None else (endpoint,)
         with saving_to(target, overwrite=overwrite) as sink:
             yield save_steps(
@@ -236,8 +236,6 @@ class Cluster(Commands[AnyClient]):
         The node may take `timeout_seconds` for each answer, or stall that long. Raises SnapshotBroken, or the
         error of a request.
         """
-        from kvstore.client.ops.snapshot import take_steps
-
         steps = take_steps(endpoint, timeout_seconds=timeout_seconds, now=time.monotonic, purge=purge)
         return self._carry_out(steps, None)
 

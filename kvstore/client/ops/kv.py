@@ -4,11 +4,9 @@ May know: the protocol's bodies and limits, and how each result is decoded. A fu
 arguments of a client's method into a call, for both clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypedDict, Unpack
+from typing import Any, Final, Literal, Protocol, TypedDict, Unpack
 
 from kvstore import protocol
 from kvstore.base.codes import MAX_INTEGER, TREE_ONLY, UNCOUNTED
@@ -23,9 +21,8 @@ from kvstore.client.ops.call import (
 )
 from kvstore.errors import AssentError, EmptyKey, TooLarge
 from kvstore.protocol.endpoints import EXPECTED, parse_endpoint, with_scheme
-
-if TYPE_CHECKING:
-    from kvstore.system.key_files import ClientKeys
+lazy from kvstore.client.range_results import decode_range
+lazy from kvstore.system.key_files import ClientKeys
 
 Consistency = Literal["linearizable", "local"]
 Reads = Literal["leader", "near"]
@@ -230,7 +227,6 @@ def range_item(
 
 
 def range_call(span: tuple[bytes, bytes], consistency: Consistency, **options: Unpack[RangeOptions]) -> Call:
-    from kvstore.client.range_results import decode_range
 
     body = protocol.read_body(range_item(span, **options))
     return read_call(body, decode_range, read_kind(consistency))
@@ -238,8 +234,6 @@ def range_call(span: tuple[bytes, bytes], consistency: Consistency, **options: U
 
 def key_call(key: bytes, *, is_local: bool) -> Call:
     """Reads one key without options, as range_call() does, but in half the time."""
-    from kvstore.client.range_results import decode_range
-
     body = protocol.range_body(_checked_key(key))
     return read_call(body, decode_range, protocol.STALE_READ if is_local else protocol.READ)
 

@@ -3,8 +3,6 @@
 May know: calls and steps. A write without a message never comes here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

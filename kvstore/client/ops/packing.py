@@ -1,7 +1,5 @@
 """Packs many writes into few transactions. Knows operations; the caller knows the limits that it needs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from kvstore.client.ops.txn import Operation

@@ -3,18 +3,14 @@
 May know: calls and their results. The blocking or the asyncio client makes the calls.
 """
 
-from __future__ import annotations
-
 from collections import deque
-from typing import TYPE_CHECKING, Final, Unpack
+from typing import Final, Unpack
 
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency, Selection, check_limit, range_call
 from kvstore.errors import PermissionDenied
 from kvstore.protocol.key_paths import below
-
-if TYPE_CHECKING:
-    from kvstore.client.range_results import RangeResult
+lazy from kvstore.client.range_results import RangeResult
 
 PAGE_KEYS: Final = 10_000  # at most; a node also cuts a page at 4 MiB
 

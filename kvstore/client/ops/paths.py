@@ -4,8 +4,6 @@ May know: calls and paths. With the keys "app/x" and "/app/y", whoever names the
 first key, and would get the second. So a path without that slash costs two small reads before it is used.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from kvstore.client.ops import kv

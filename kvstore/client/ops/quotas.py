@@ -3,8 +3,7 @@
 May know: calls, steps, and how these results are encoded.
 """
 
-from __future__ import annotations
-
+import builtins
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
@@ -76,7 +75,7 @@ class Quotas(Commands[AnyClient]):
         return self._carry_out(steps, timeout_seconds)
 
     @both.coroutine
-    def list(self, *, timeout_seconds: Seconds | None = None) -> list[Quota]:
+    def list(self, *, timeout_seconds: Seconds | None = None) -> builtins.list[Quota]:
         """Returns the quotas of all paths that the user may read; for an operator, all quotas."""
         steps: Steps[list[Quota]] = _read_steps(limits.quotas_body(), "linearizable", decode_quotas)
         return self._carry_out(steps, timeout_seconds)

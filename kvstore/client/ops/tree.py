@@ -4,10 +4,8 @@ May know: calls, paths and results. If a request takes several calls, a generato
 one, and is sent their results or thrown their errors. The blocking or the asyncio client drives it.
 """
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore import errors, protocol
 from kvstore.client import results
@@ -19,10 +17,8 @@ from kvstore.client.results import DeleteResult, TreeDeleted
 from kvstore.client.steps import Steps
 from kvstore.protocol.key_paths import SEPARATOR, below, normal_path
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
-
-if TYPE_CHECKING:
-    from kvstore.client.ops.pieces import Pieces
-    from kvstore.client.range_results import RangeResult
+lazy from kvstore.client.ops.pieces import Pieces
+lazy from kvstore.client.range_results import RangeResult, decode_children
 
 _OVERHEAD_BYTES: Final = 64
 # A node without memory refuses answers of 64 KiB or more. These pages are smaller with usual keys, and any.
@@ -54,7 +50,6 @@ def spans_of(path: bytes) -> list[tuple[bytes, bytes]]:
 def children_call(
     path: str | bytes, consistency: Consistency, limit: int, start_after: str | bytes, revision: int
 ) -> Call:
-    from kvstore.client.range_results import decode_children
 
     kv.check_limit(limit)
     kv.check_revision("revision", revision)
@@ -104,8 +99,6 @@ def _is_seen(span: tuple[bytes, bytes]) -> Steps[bool]:
 def delete_steps(spans: list[tuple[bytes, bytes]], message: str = "") -> Steps[TreeDeleted]:
     """Deletes some ranges: all in one revision if they have few enough keys, otherwise in pieces as large as
     possible."""
-    from kvstore.client.ops.pieces import Pieces  # a client that only gets and puts need not load it
-
     return _delete_steps(spans, Pieces(message))
 
 

@@ -3,8 +3,6 @@
 May know: calls and steps. Paths are in normal form. Below that version, writes raise UpgradeNeeded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ May know: calls, and users as the protocol has them. Most methods take several c
 each is a generator that both clients drive.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The frames of HTTP/2 as bytes: their kinds, flags, settings and error codes (RFC 9113 §4, §6, §7)."""
 
-from __future__ import annotations
-
 import struct
 from enum import IntEnum
 

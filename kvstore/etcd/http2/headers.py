@@ -4,8 +4,6 @@ The tables come from the `hpack` package. Decoding is implemented here, because 
 than all the other HTTP/2 work of a server. This decoder needs a tenth of the package's time.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 

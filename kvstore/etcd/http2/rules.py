@@ -1,7 +1,5 @@
 """Which headers make a well-formed request of HTTP/2 (RFC 9113 §8.2, §8.3)."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Collection, Mapping

@@ -3,8 +3,6 @@
 As in `messages.py`, the names are etcd's own.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from kvstore.etcd.proto.fields import BOOL, BYTES, INT64, STRING, UINT32, UINT64, Message, field, repeated

@@ -7,8 +7,6 @@ highest bit set in all bytes but the last.
 The readers and writers for a message's fields are prepared once, for the first message of its kind.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A class of `messages.py` is a table of its fields. Encoders and decoders read the table from `FIELDS`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The names are etcd's own, whatever their case, since JSON shows them. `fields.py
 is. Messages about the cluster itself are in `admin.py`.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from kvstore.etcd.proto.fields import (

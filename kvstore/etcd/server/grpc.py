@@ -3,8 +3,6 @@
 Knows bytes and headers, but no connection.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

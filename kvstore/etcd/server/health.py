@@ -1,7 +1,5 @@
 """Why a proxy is not well, for `/health`, `/livez` and `/readyz`. Their queries mean the same as in etcd."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 from urllib.parse import parse_qs

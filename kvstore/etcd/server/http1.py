@@ -3,8 +3,6 @@
 The requests of a connection are answered in order, as HTTP/1.1 requires.
 """
 
-from __future__ import annotations
-
 import asyncio
 from http import HTTPStatus
 from time import gmtime, strftime

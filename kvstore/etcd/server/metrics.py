@@ -4,8 +4,6 @@ The figures are those of the node beside this proxy, and calls as this proxy cou
 such as the commits of its file, is left out. `assent http` has Assent's own names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import accumulate

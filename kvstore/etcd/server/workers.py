@@ -4,8 +4,6 @@ Knows processes and signals, but not what they do. The first process only watche
 them outlives it: each holds the reading end of a pipe, which closes when the first process ends.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import select

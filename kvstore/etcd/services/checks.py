@@ -5,8 +5,6 @@ reported: compares come before operations, `success` before `failure`, and a nes
 its place among the operations. Keys that are put twice are checked last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

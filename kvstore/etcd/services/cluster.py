@@ -7,8 +7,6 @@ Assent adds a member by name and peer endpoint, etcd by a URL alone. So the URL 
 `http://n4@10.0.0.4:7101`. Otherwise the node must be running and have told the cluster that it is waiting.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterable
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 As in etcd, it reports that this program is serving, not the health of the cluster: for that, use `/health`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from enum import IntEnum

@@ -8,8 +8,6 @@ The user's calls wait behind its others, so it decides how long they take. There
 last. A key that gets the lease between that look and the revocation ends with it, as at an expiry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -4,8 +4,6 @@ The chunks carry the records in their order. Only the last one has the header, `
 the last records: Kubernetes stops reading when its limit is reached, and refuses an empty chunk with `more`.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Answers a large list that was asked for before from the records that the proxy has kept: see `lists.py`."""
 
-from __future__ import annotations
-
 from itertools import filterfalse
 from typing import Final
 

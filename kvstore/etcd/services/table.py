@@ -3,8 +3,6 @@
 Each service has a file, whose METHODS are added here.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvstore.etcd.method import Method

@@ -5,8 +5,6 @@ again and only counts their keys. That decides the branch, the rights and the re
 read page by page, as of that revision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable, Iterator
 from contextlib import suppress
 from itertools import repeat

@@ -4,8 +4,6 @@ The client buffers unread events of a stream up to a limit, and then catches up 
 of equal ranges share one subscription at the node, whatever stream they are on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, suppress

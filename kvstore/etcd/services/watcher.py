@@ -3,8 +3,6 @@
 Knows its stream only as an Outlet. Before it sends events, it makes sure that its user may still see them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress

@@ -8,8 +8,6 @@ served by deficit round robin. So the writes of one tenant keep their order.
 *Work* is counted in bytes. A request adds a fixed amount, and more if the tenant's last ones took long.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decides whether this node takes a request: it has to serve, to have room, and to lead for a write."""
 
-from __future__ import annotations
-
 from kvstore import protocol
 from kvstore.gateway.admission.lease_renewals import is_renewal
 from kvstore.gateway.overview import Overview

@@ -6,8 +6,6 @@ in the applier. A write may be refused while space is low, and may wait in the f
 turns. Lease renewals skip all of this.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import groupby

@@ -6,8 +6,6 @@ GATHER_SECONDS after it are proposed together at the end of that time, or with t
 renewal. Knows only the first bytes of a renewal's body.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Pure: it is told how long some batches took, and how much work was under way wit
 neither what limits the cluster, be it processors, disks or the network, nor how far apart the nodes are.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MIN_NARROW: Final = 16 << 10

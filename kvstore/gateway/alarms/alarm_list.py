@@ -9,8 +9,6 @@ Each node judges by what it knows itself. A node that hears nobody cannot tell w
 reports only that it has no leader.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Pure: the figures come in as arguments. Python keeps the memory of small objects
 may see none of it come back after a delete. A store that has shrunk may therefore grow to its former size.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

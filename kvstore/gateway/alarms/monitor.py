@@ -1,7 +1,5 @@
 """Judges this node's disk space and memory, and collects the causes of all its alarms."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from actors import Actor

@@ -12,8 +12,6 @@ Only new writes are refused. A retry of a write that was applied before the alar
 gateway decodes bodies only here, and only while the alarm is on.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Container, Iterator
 from dataclasses import dataclass

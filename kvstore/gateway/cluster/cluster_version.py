@@ -4,8 +4,6 @@ Knows the members and messages, and nothing of the rules. Nodes tell each other 
 connect. So the first leader of a new cluster knows them, and proposes the raise before any write.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Set
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ the old cluster then cannot serve. And it never happens if one of them does not 
 Of the names in --cluster, any majority is enough for a founding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ while they are members. A node that is no member, and announces itself, is answe
 - a removed member that has to learn of its removal.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Knows the labels of frames, and nothing of requests.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from typing import Final

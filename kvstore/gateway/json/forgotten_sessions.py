@@ -5,8 +5,6 @@ locks as lost. A late or repeated closing is harmless: no id is used twice, and 
 session to end. The applier's housekeeping would not keep up, since it proposes only a few commands at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final

@@ -3,8 +3,6 @@
 A session's name contains that of its cluster. Bare ids recur after a wipe, and would look free to choose.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache

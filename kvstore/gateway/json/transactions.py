@@ -1,7 +1,5 @@
 """Translates the conditions and steps of a `txn` or `done` in JSON. Pure. Mistakes raise ValueError."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from kvstore import protocol

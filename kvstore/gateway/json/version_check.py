@@ -3,8 +3,6 @@
 An older leader would call the command malformed, or let a semaphore work until it first has to wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """What waiting requests need of the watch hub, which the gateway may not import."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol

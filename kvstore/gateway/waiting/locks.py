@@ -5,8 +5,6 @@ its line before the first look, so no change falls between the two. Looks are lo
 contender's key is no older than its claim, and a turn lasts as long as the key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

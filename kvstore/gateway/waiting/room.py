@@ -5,8 +5,6 @@ read checks its user's rights anew. Only few read at a time, and tenants take tu
 pending frame. What a waiter reads, and which result ends its wait, is left to the subclasses.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterator

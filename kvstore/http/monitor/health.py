@@ -4,17 +4,13 @@ A supervisor restarts a node that is "not alive". So that answer never depends o
 alarm: no restart heals these.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.base.codes import BEHIND_TEXT
-
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
-    from kvstore.http.monitor.observer import Observer
+lazy from kvstore.client import NodeStatus
+lazy from kvstore.http.monitor.observer import Observer
 
 LOOP_SECONDS: Final = 10.0  # without an answer, until the node's loop counts as stopped
 APPLIED_SECONDS: Final = 1.0  # what was committed longer ago must be applied

@@ -3,13 +3,10 @@
 Knows the client's types alone. All times are Unix times in seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+lazy from kvstore.client import NodeStatus
 
 
 class SeenNode(NamedTuple):

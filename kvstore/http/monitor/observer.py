@@ -4,8 +4,6 @@ Knows a client and two clocks. Each request costs some processor time, here and 
 every few seconds, and each second only while somebody wants to see the answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict, deque

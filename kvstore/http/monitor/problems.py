@@ -4,17 +4,13 @@ Knows `kvstore.health` and what the observer saw. An alarm begins only when its 
 The web UI reports at once what it can see directly: a silent node, or no leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.health.findings import findings
 from kvstore.http.monitor.observation_types import Happening, SeenNode
 from kvstore.protocol.remedies import REMEDIES, Remedy, remedy_name
-
-if TYPE_CHECKING:
-    from kvstore.client import NodeStatus
+lazy from kvstore.client import NodeStatus
 
 SILENT_SECONDS: Final = 2.5  # a node that has not answered for this long counts as silent
 NOTICE_SECONDS: Final = 10.0  # the other nodes may need this long to notice it

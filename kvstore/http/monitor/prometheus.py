@@ -1,7 +1,5 @@
 """Writes what a node has measured as text for Prometheus. Knows the series and nothing of HTTP."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """How fast a cluster answers, from the counters and histograms of two answers to METRICS. Pure."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """What began and ended in a cluster in the last hour. Pure: the time is passed in."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

@@ -7,8 +7,6 @@ has the rights of the process's key.
 A POST needs a CSRF token in a header, which only this server's page can read and set.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from collections.abc import Awaitable, Callable, Sequence

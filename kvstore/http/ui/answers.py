@@ -1,7 +1,5 @@
 """JSON in and out: the fields of a request's body, answers, and the status and reason of each error."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Awaitable, Callable, Iterator

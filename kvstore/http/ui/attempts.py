@@ -4,8 +4,6 @@ Attempts count against the address that makes them, never against a name alone. 
 lock a user out, and a name that exists is treated like any other.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from typing import Final, NamedTuple
 

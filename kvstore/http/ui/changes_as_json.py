@@ -3,8 +3,6 @@
 May know: the client, and how a request asks. Keys are text, as in `store_as_json.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

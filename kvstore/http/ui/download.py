@@ -3,8 +3,6 @@
 A value may be a page with scripts, and is anybody's text. So it is always an attachment of no known type.
 """
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from starlette.requests import Request

@@ -1,7 +1,5 @@
 """Changes of one key. Each names the revision that its author saw, and is written only on top of that one."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from functools import partial
 from typing import Final

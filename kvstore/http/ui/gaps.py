@@ -4,8 +4,6 @@ May know: nothing else. A field that no gap concerns is current and complete, so
 that there is nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, TypedDict
 
 OLD_SECONDS: Final = 10  # a result that is reused for longer says so

@@ -6,8 +6,6 @@ a slow network causes no long rest. Its unit is what a node spends on one key's 
 A whole search of a million keys takes most of an hour at its pace. So a second one skims the store meanwhile.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -4,8 +4,6 @@ May know: the client, and how jobs are found and counted. All scrapes share thei
 waits in proportion to its cost. So the nodes' share is bounded, however often anybody asks.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Any, Final, NamedTuple
 

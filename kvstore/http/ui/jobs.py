@@ -4,8 +4,6 @@ May know: the client and the recipe Jobs. To find jobs, the names of all keys be
 requests share their readings.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from starlette.routing import Route

@@ -4,8 +4,6 @@ May know: the client. Past versions are read one revision at a time, and the log
 the key.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from kvstore.client import Compacted, KeyValue

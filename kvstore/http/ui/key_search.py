@@ -4,8 +4,6 @@ May know: reads of the past, and rights. Nodes search only by prefix, so this re
 the user may read. One answer reads a bounded number of them, and says where to go on.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Sequence
 from time import monotonic
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Leases with their keys, read through the client."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import secrets

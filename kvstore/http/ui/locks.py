@@ -5,8 +5,6 @@ of its contenders. So locks are found through leases, and each is read as its co
 operators may list leases: for other users, the names of the keys that they may read are searched.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from itertools import takewhile

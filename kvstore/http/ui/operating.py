@@ -1,7 +1,5 @@
 """What operators do in the web UI: end leases, free locks, control jobs, see users and set their limits."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final

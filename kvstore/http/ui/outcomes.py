@@ -5,8 +5,6 @@ answer of the first. An action that takes long is answered with its progress, an
 A plan ends when nobody asks any more. A change always goes on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

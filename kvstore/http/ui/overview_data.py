@@ -19,8 +19,6 @@ Knows what the observer saw, and neither sockets nor HTTP. The answer is a map:
     store_hint    why it may not, and how to see them; empty if it may
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 

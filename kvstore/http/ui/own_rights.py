@@ -3,8 +3,6 @@
 May know: the client, and the form of a right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 May know: the client and its steps. Without a leader, any node answers these reads, as it does all others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from datetime import datetime

@@ -4,8 +4,6 @@ The server keeps no plans. To carry one out, it makes the plan again, and compar
 one that was shown. The client then writes each key only if it is still as the plan saw it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections import Counter

@@ -3,8 +3,6 @@
 May know: the client, and the upkeep of queues, which `assent queue` uses, too.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from starlette.routing import Route

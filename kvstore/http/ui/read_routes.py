@@ -3,8 +3,6 @@
 May know: the client's errors. Every read of the store is made by `route()`, so none can be stale in silence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 from urllib.parse import unquote_to_bytes

@@ -4,8 +4,6 @@ May know: the keys that docs/recipes/keys.md describes. Those of a party or a ba
 election, so they pass for one.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,18 +5,14 @@ its own name resolves here (DNS rebinding). So a request with an unknown host na
 is always accepted, because no site can claim it. Programs other than browsers may omit the name.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from starlette.datastructures import Headers
 from starlette.responses import PlainTextResponse
-
-if TYPE_CHECKING:
-    from starlette.types import ASGIApp, Message, Receive, Scope, Send
+lazy from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 # Scripts and styles come from files of this server alone, and no text becomes HTML.
 _POLICY: Final = (

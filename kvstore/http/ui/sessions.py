@@ -4,8 +4,6 @@ Sessions are in this process's memory alone. Before each use of one, the cluster
 still has the same number and password. A user that is added again has another number.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

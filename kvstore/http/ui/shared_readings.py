@@ -5,8 +5,6 @@ in proportion to its cost. So an open page takes a bounded share of the cluster,
 The cost is counted, not timed: a wait for a leader costs the cluster nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -9,8 +9,6 @@ answer is one page of something, so it takes as long with a million keys as with
 - With `at`, a revision or a time, the keys are shown as they were then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Warns of a value that should be JSON, YAML or TOML, and does not parse."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -9,6 +7,8 @@ import tomllib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NoReturn
+
+lazy import yaml
 
 from kvstore.base.toml_depth import check_names
 from kvstore.http.ui.answers import Found, Given
@@ -77,8 +77,6 @@ def _no_constant(name: str) -> NoReturn:
 
 def _parse_yaml(text: str) -> None:
     """Builds no objects, so tags of any program pass, and aliases are not expanded."""
-    import yaml
-
     if len(text) > MAX_YAML_CHARACTERS:
         raise ValueError("it is too long to be checked")
     try:

@@ -4,8 +4,6 @@ May know: the client, and what the observer saw. The parts of an answer need dif
 is refused is null and a gap, so that the web UI still shows the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 Each visitor has its own handlers. So whatever they cache was read with this visitor's rights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 

@@ -3,8 +3,6 @@
 `values` has each setting that is right by itself, and `sources` says where it came from.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

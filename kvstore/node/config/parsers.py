@@ -1,7 +1,5 @@
 """Parsers for the value of one setting. The text of a ValueError says what is wrong with it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress

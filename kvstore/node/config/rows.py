@@ -4,8 +4,6 @@ The flag, the variable, the name in the file and the check of a value all follow
 `make tables` writes it into the manual and into the schema of the Helm chart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import MISSING, field, fields
 from typing import Any, Final, NamedTuple

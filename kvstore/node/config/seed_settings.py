@@ -1,7 +1,5 @@
 """Parses the seeds and founders of a node, and finds the name that it has by default. Starts nothing."""
 
-from __future__ import annotations
-
 import re
 import socket
 from contextlib import suppress

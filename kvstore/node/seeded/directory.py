@@ -9,8 +9,6 @@ Old data is moved to `aside/first`, which is never overwritten. Later copies rep
 it is what the node has read, and deleted only if the node has just made it.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 Knows archives, backups and the data directory, and nothing of the founding. It only reads the source.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import time

@@ -3,8 +3,6 @@
 `kvstore/seeds/sources.py` compares them. Nothing here is stored, and a reading never blocks.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """What the phases have in common in which a node with seeds serves no cluster, and says why."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from random import Random

@@ -1,7 +1,5 @@
 """Runs the phases of a node with seeds on this machine: with its disk, its name server and its clock."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import os
@@ -24,6 +22,8 @@ from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, Files, OsFiles
 from raft.disk.held_directory import hold
 from raft.storage import StorageError
+lazy from kvstore.node.restore_source import read_source
+lazy from kvstore.node.seeded.first_state import SourceUnusable, restore_first_state
 
 log = logging.getLogger("assent.seeds")
 
@@ -74,7 +74,6 @@ def _begin_reading(settings: NodeSettings) -> Future[Source]:
     result = Future[Source]()
 
     def read() -> None:
-        from kvstore.node.restore_source import read_source  # slow to load
 
         try:
             result.set_result(read_source(settings.restore_from, settings.encryption_key))
@@ -105,7 +104,6 @@ class _Restorer:
         result = self._last = Future[bool | str]()
 
         def restore() -> None:
-            from kvstore.node.seeded.first_state import SourceUnusable, restore_first_state  # slow to load
 
             try:
                 ids = cluster_id, storage_id

@@ -1,7 +1,5 @@
 """Looks up the seeds without blocking, and finds the address at which they reach this machine."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The successor has given out higher revisions, so this data serves again only thr
 the folder of the log, and so it goes wherever the data is moved, and stays behind at a recovery.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -5,14 +5,13 @@ start waits for a limited time. Once the source has named no successor, it is no
 start: a trial restore that writes to the same archive must not stop a cluster that runs.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time
 from typing import Final
 
 from kvstore.node.config.settings import NodeSettings
+lazy from kvstore.node.restore_source import noted_successors, read_source
 
 log = logging.getLogger("assent.seeds")
 
@@ -46,7 +45,6 @@ class SuccessorWatch:
     def _read_if_due(self) -> None:
         if time.monotonic() < self._again_at or (self._reader is not None and self._reader.is_alive()):
             return
-        from kvstore.node.restore_source import noted_successors, read_source  # slow to load
 
         where = self._settings.restore_from, self._settings.encryption_key
 

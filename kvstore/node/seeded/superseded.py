@@ -5,8 +5,6 @@ tells the others of its data, so that they found nothing. What only the archive 
 successor's files. A mark on the data (`successor_mark.py`) never ends.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import NamedTuple
 

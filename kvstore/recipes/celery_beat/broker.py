@@ -3,8 +3,6 @@
 May know: Celery's scheduler and its connection; nothing of Assent.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ May know: Celery's schedules, timetables and the paths of jobs; no client.
 The path and the schedule of an entry are stored, so their forms must not change.
 """
 
-from __future__ import annotations
-
 import hashlib
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final

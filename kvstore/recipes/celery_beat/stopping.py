@@ -1,7 +1,5 @@
 """Lets a stopped beat send the task that it has claimed. Knows signals, and nothing of Celery."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

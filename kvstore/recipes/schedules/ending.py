@@ -5,8 +5,6 @@ while this one still works. So the key is handed to another lease first. Its wor
 its claim and ends the work, while all others still see a run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 May know: runs, and what Python tells about a function.
 """
 
-from __future__ import annotations
-
 import inspect
 from annotationlib import Format
 from collections.abc import Awaitable, Callable

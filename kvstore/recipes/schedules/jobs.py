@@ -3,8 +3,7 @@
 May know: steps, and the keys and state of a job. It runs no job, and a listing writes nothing.
 """
 
-from __future__ import annotations
-
+import builtins
 import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
@@ -158,7 +157,7 @@ class Jobs(Recipe[AnyClient]):
         yield from commit((), (*deletes, Operation.delete_prefix(path + STATE + b"/")))
 
     @both.steps
-    def list(self) -> Steps[list[JobStatus]]:
+    def list(self) -> Steps[builtins.list[JobStatus]]:
         """Returns all jobs below the path, by name. It reads the names of all keys there."""
         return (yield from list_jobs(below(self._name)))
 

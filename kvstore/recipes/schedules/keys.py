@@ -8,8 +8,6 @@ May know: steps, transactions and the state of a job. The keys are:
 - `<name>/clock`: is written to learn the leader's time.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from kvstore.client.ops import kv

@@ -4,8 +4,6 @@ May know: threads, tasks and background steps. Python stops daemon threads where
 asyncio.run() cancels all tasks. Either would turn each reload of a web server into the death of a worker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -3,8 +3,6 @@
 May know: the client's locks, which renew and watch the run's key, and the keys of a job.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -4,8 +4,6 @@ May know: timetables and JSON; no client and no clock. Times are whole milliseco
 these classes are the fields of the JSON, which docs/recipes/keys.md describes.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Container
@@ -27,7 +25,6 @@ CHOICES: Final = {
     "died": ("skip", "retry"),
 }
 _MAX_NUMBER: Final = 2 * 10**14  # as a time, it lies before the year 9999
-_TYPES: Final = {"int": int, "str": str, "bool": bool}
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,6 +224,6 @@ def _load[Fields: ("Plan", "Former", "Entry", "JobState")](
         if each.name not in parts and each.name in found:
             value = parts[each.name] = found[each.name]
             is_out_of_range = type(value) is int and not 0 <= value <= _MAX_NUMBER
-            if type(value) is not _TYPES[str(each.type)] or is_out_of_range:
+            if type(value) is not each.type or is_out_of_range:
                 raise TypeError(each.name)
     return kind(**parts)

@@ -5,12 +5,13 @@ reading of a clock that an expression matches. It is not told the zone, because 
 clocks move by a part of an hour.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
+lazy from zoneinfo import ZoneInfo
+
+lazy from cronsim import CronSim, CronSimError
 
 from kvstore.client.arguments import wrong
 from kvstore.recipes.schedules import cron_text
@@ -92,7 +93,6 @@ class Timetable:
         """Returns the next due reading of a clock that never moves. Readings are seconds since 1970."""
         if every := self._every_ms // 1000:
             return (reading // every + 1) * every
-        from cronsim import CronSim, CronSimError
 
         expression = cron_text.NICKNAMES.get(self.text, self.text)
         try:
@@ -139,7 +139,6 @@ def _zone(name: str) -> tzinfo:
         return UTC
     if not isinstance(name, str):
         raise TypeError(wrong("zone", name, "the name of a time zone, such as 'Europe/Berlin'"))
-    from zoneinfo import ZoneInfo
 
     try:
         return ZoneInfo(name)

@@ -5,8 +5,6 @@ thousand watches are never idle. But the watch of a whole folder brings the chan
 the right to read them. So the first jobs of a folder have watches of their own, and further ones share one.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import Counter

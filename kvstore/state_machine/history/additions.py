@@ -4,8 +4,6 @@ May know: the history and its parts. The additions are a map of named parts, so 
 theirs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ May know: the protocol; the time is passed in. An archive is expected from its a
 operator ends that. How far it lags is not stored here, because the archiver tells each node all the time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ Pure. An archiver shows the replaced clusters to an archive, which then goes on 
 (`kvstore/archive/succession.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

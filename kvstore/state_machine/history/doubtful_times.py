@@ -3,8 +3,6 @@
 May know: the history, and the calendar; no clock. Reads of nodes and restores of archives refuse alike.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 

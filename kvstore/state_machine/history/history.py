@@ -9,11 +9,9 @@ cluster version 3. From that version on, every history command starts it, becaus
 while may have skipped BEGIN_HISTORY.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import groupby
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgpack
 
@@ -46,10 +44,8 @@ from kvstore.store.doubts import Doubts
 from kvstore.store.kept import Kept, KeptPath, Pending, Pin
 from kvstore.store.stamps import Stamps
 from kvstore.store.store import Store
-
-if TYPE_CHECKING:
-    from kvstore.state_machine.sessions import Sessions
-    from kvstore.state_machine.users import Users
+lazy from kvstore.state_machine.sessions import Sessions
+lazy from kvstore.state_machine.users import Users
 
 TOO_MANY_PATHS: Final = error_result(
     TOO_LARGE, f"{MAX_KEPT_PATHS} paths keep their history already: release one, or keep a path above several"

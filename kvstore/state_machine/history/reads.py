@@ -6,12 +6,10 @@ cheaper to go backwards through the newest revisions. Of the compacted revisions
 has only the keys that kept paths know: to sort all other keys by their age would outlast a client's deadline.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import msgpack
 
@@ -44,9 +42,7 @@ from kvstore.store.kept import (
 )
 from kvstore.store.store import Store
 from kvstore.store.versions import FIRST_REVISION, change_versions, key_of, mod_revision
-
-if TYPE_CHECKING:
-    from kvstore.state_machine.rights import Rights
+lazy from kvstore.state_machine.rights import Rights
 
 MAX_ROWS: Final = 2048  # of one answer
 STEP_KEYS: Final = 512  # keys and versions that one step looks at: a few milliseconds

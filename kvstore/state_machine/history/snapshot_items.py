@@ -15,8 +15,6 @@ this order:
 | `[6, cluster version, fingerprint, additions]` | the end from cluster version 4 on: see `additions.py` |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, Final

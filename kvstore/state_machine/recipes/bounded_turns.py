@@ -8,8 +8,6 @@ Runs also arise below a limit of EXACT_TURNS. A zero before the first number, as
 higher limit has used the key. So 500 past turns are enough, whatever the periods of its clients are.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import count

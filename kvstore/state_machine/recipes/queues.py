@@ -4,12 +4,10 @@ Only workers make room in a queue. So from cluster version 7 on, no quota judges
 most a claim and two notes to each job.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.base.codes import BAD_REQUEST, IGNORE_VALUE
 from kvstore.protocol import KeyValue, recipes
@@ -26,9 +24,7 @@ from kvstore.protocol.unpacking import Refused, error_result
 from kvstore.state_machine.recipes.jobs import FreeJobs, claims_of, delayed_jobs
 from kvstore.state_machine.recipes.values import foreign_value, number_of
 from kvstore.state_machine.recipes.writer import Operations, Writer, delete, put
-
-if TYPE_CHECKING:
-    from kvstore.state_machine.committer import Committer
+lazy from kvstore.state_machine.committer import Committer
 
 MOVED_JOBS: Final = 1000  # by one TAKE
 MOVED_BYTES: Final = 1_500_000  # of their keys and values, as in a client's transaction. One job always moves

@@ -1,9 +1,7 @@
 """Books the turns of rate limits. `turn_times.py` and `bounded_turns.py` have the value of a limit's key."""
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvstore.base.codes import IGNORE_LEASE
 from kvstore.protocol import KeyValue
@@ -13,9 +11,7 @@ from kvstore.state_machine.recipes import bounded_turns
 from kvstore.state_machine.recipes.turn_times import TurnTimes, with_turn_of_now
 from kvstore.state_machine.recipes.values import foreign_value
 from kvstore.state_machine.recipes.writer import Writer
-
-if TYPE_CHECKING:
-    from kvstore.state_machine.committer import Committer
+lazy from kvstore.state_machine.committer import Committer
 
 _MAX_EXHAUSTED: Final = 16_384
 

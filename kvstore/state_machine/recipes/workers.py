@@ -5,11 +5,9 @@ transaction, so its claims share their token, and each end names its job. Its ca
 would then renew claims that nobody works on. So each answer names all claims of the lease.
 """
 
-from __future__ import annotations
-
 from heapq import merge
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.base.codes import BAD_REQUEST, PUT, PUT_TTL, TOO_LARGE
 from kvstore.protocol import recipes
@@ -20,9 +18,7 @@ from kvstore.protocol.unpacking import Refused, error_result
 from kvstore.state_machine.recipes.jobs import claims_of
 from kvstore.state_machine.recipes.queues import MOVED_BYTES, Queues
 from kvstore.state_machine.recipes.writer import Operations, Writer, delete, put
-
-if TYPE_CHECKING:
-    from kvstore.state_machine.committer import Committer
+lazy from kvstore.state_machine.committer import Committer
 
 BATCH_BYTES: Final = MOVED_BYTES  # of the jobs that one WORK ends, and of those that it claims
 _KEYS: Final = 6  # the most that a step changes for one job

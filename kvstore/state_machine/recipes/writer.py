@@ -1,15 +1,11 @@
 """What the commands of recipes have in common: the operations of their transaction, and their time."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.base.codes import DELETE, MAX_KEY_BYTES, PUT
 from kvstore.protocol.arguments import KEY_TOO_LARGE
 from kvstore.protocol.unpacking import Refused
-
-if TYPE_CHECKING:
-    from kvstore.state_machine.committer import Committer
+lazy from kvstore.state_machine.committer import Committer
 
 _LATEST_MS: Final = 10**14  # with any span, a time keeps the 15 digits that keys and values have for it
 

@@ -4,8 +4,6 @@ Every command loads this file, so it imports little. gevent replaces parts of `s
 perhaps after this file was loaded, so their names are looked up at each call.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select
@@ -15,10 +13,15 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, TextIO
+from typing import Any, BinaryIO, Final, TextIO
+lazy import fcntl
+lazy import signal
+lazy import socket
+lazy import tempfile
+lazy import termios
+lazy from asyncio import AbstractEventLoop
 
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+lazy import zmq
 
 # ---- waiting ----
 
@@ -44,10 +47,7 @@ def readers_of(loop: AbstractEventLoop) -> AbstractEventLoop:
 def has_ended(descriptor: int) -> bool:
     """Tells whether a connection was reset, has timed out, or is closed, also while it has unread data."""
     if sys.platform != "darwin":
-        import zmq
-
         return bool(zmq.zmq_poll([(descriptor, _ZMQ_POLLERR)], 0))
-    import socket
 
     try:  # there, poll() reports nothing unless it is asked for input or output
         with socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:  # any family will do
@@ -59,8 +59,6 @@ def has_ended(descriptor: int) -> bool:
 
 def socket_file_family() -> int:
     """Returns the address family of ipc://. Raises OSError if there is none."""
-    import socket
-
     return socket.AF_UNIX
 
 
@@ -98,8 +96,6 @@ def create_file(path: str, mode: int, like: str = "") -> int:
 def sync_file(descriptor: int) -> None:
     os.fsync(descriptor)
     if sys.platform == "darwin":  # there, the data is still in the drive's cache
-        import fcntl
-
         with _if_supported():
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
 
@@ -133,8 +129,6 @@ def folder_lock(folder: str, seconds: float) -> Iterator[None]:
 
     A process that was stopped with the lock must not hold up the others, so the wait ends after `seconds`.
     """
-    import fcntl
-
     with ExitStack() as stack:
         ends_at = time.monotonic() + seconds
         with suppress(OSError):
@@ -154,8 +148,6 @@ def scratch_path(prefix: str) -> Iterator[str]:
 
     On macOS, all who open that path share one offset.
     """
-    import tempfile
-
     with tempfile.TemporaryFile(prefix=prefix) as file:
         yield f"/dev/fd/{file.fileno()}"
 
@@ -219,9 +211,6 @@ def take_typed_line(most_bytes: int) -> bytes | None:
 
     None stands for more input than `most_bytes`, which stays where it is.
     """
-    import fcntl
-    import termios
-
     with suppress(OSError):
         terminal = sys.stdin.fileno()
         with suppress(OSError):
@@ -244,8 +233,6 @@ CODE_VARIABLES: Final[frozenset[bytes]] = frozenset()  # by which only this syst
 
 def leaving_signals() -> tuple[int, ...]:
     """Returns the signals beside Ctrl-C that ask a program to end."""
-    import signal
-
     return signal.SIGTERM, signal.SIGHUP
 
 

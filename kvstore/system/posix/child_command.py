@@ -3,8 +3,6 @@
 May know: processes and signals. `lock_guard` ends a command together with a lock.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess
@@ -15,6 +13,16 @@ from contextlib import suppress
 
 from kvstore.system.command_unusable import CommandUnusable
 from kvstore.system.posix.terminal_loan import TerminalLoan
+lazy from kvstore.system.lease_clock import lease_now
+lazy from kvstore.system.posix.descendants import (
+    Tie,
+    collect_orphans,
+    has_living,
+    is_alive,
+    outside_group,
+    signal_all,
+    signal_kept,
+)
 
 _SEARCH_SECONDS = 0.5  # for descendants, before a signal: nobody adopts them once their parent has ended
 _LOOK_SECONDS = 0.05  # between two looks at a group that is ending
@@ -52,7 +60,6 @@ class ChildCommand:
         self._grace_seconds = grace_seconds
 
     def __enter__(self) -> ChildCommand:
-        from kvstore.system.posix.descendants import Tie
 
         self._tie = Tie()
         # A signal that ends this process while the command starts would leave that without an owner.
@@ -93,15 +100,6 @@ class ChildCommand:
 
         So it does with descendants outside the group, as under `timeout`, unless the command has ended.
         """
-        from kvstore.system.lease_clock import lease_now
-        from kvstore.system.posix.descendants import (
-            has_living,
-            is_alive,
-            outside_group,
-            signal_all,
-            signal_kept,
-        )
-
         leader, found = self.process.pid, {}
         if was_running := self.process.poll() is None:
             until = lease_now() + _SEARCH_SECONDS
@@ -138,8 +136,6 @@ class ChildCommand:
 
     def exit_code(self) -> int | None:
         """Returns the exit code as a shell shows it, or None while the command runs."""
-        from kvstore.system.posix.descendants import collect_orphans
-
         code = self.process.poll()
         if code is None:
             self._loan.attend(self._stopped_by())

@@ -7,8 +7,6 @@ A search may have to read every process of the machine. So it goes in small step
 end: a group is signalled on time, and each process outside the group as soon as it is found.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import math

@@ -7,8 +7,6 @@ guard reports what becomes of the command. It leads the command's group, and ado
 Nothing of unbounded length may stand between a deadline and its signal: each loop here looks at the clock.
 """
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

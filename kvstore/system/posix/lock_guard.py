@@ -5,8 +5,6 @@ starts the command (`guard_process.py`). The holder regularly tells it until whe
 So the command and all its descendants end with the claim, even if the holder is stopped or killed.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -4,8 +4,6 @@ Knows signals and the terminal. A command that never uses the terminal never get
 `assent run`, and a pager behind a pipe keeps its keys.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import termios
@@ -14,6 +12,8 @@ from contextlib import suppress
 from typing import Any
 
 import click
+
+lazy from kvstore.system.posix.descendants import parent_and_group
 
 _WANTS = (signal.SIGTTIN, signal.SIGTTOU)  # these stop a group that uses a terminal which it does not have
 
@@ -92,7 +92,6 @@ def _is_below_foreground_lock() -> bool:
         return False  # `assent cron` sets the lock's variable, too, but lends no terminal
     if os.getppid() != os.getpgrp():  # the lock's guard leads this group, and sees only its own child stop
         return False
-    from kvstore.system.posix.descendants import parent_and_group
 
     with suppress(OSError), open("/dev/tty", "rb", buffering=0) as terminal:
         guard = parent_and_group(os.getppid())

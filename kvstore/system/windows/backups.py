@@ -1,7 +1,5 @@
 """As much of `Files` as it takes to write one backup on Windows, and to read it. One thread uses a file."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

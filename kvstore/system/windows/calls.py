@@ -1,7 +1,5 @@
 """The short calls behind `this_system.py`. `posix/calls.py` says what each has to do."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os
@@ -13,12 +11,13 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, TextIO
+from typing import Any, BinaryIO, Final, TextIO
+lazy import asyncio
+lazy import tempfile
+lazy from asyncio import AbstractEventLoop
 
 from kvstore.system.windows import console, files, sockets
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+lazy from kvstore.system.windows import commands
 
 assert sys.platform == "win32"
 
@@ -39,7 +38,6 @@ def new_poll() -> sockets.Poll:
 
 
 def readers_of(loop: AbstractEventLoop) -> AbstractEventLoop | sockets.ReadersInThread:
-    import asyncio
 
     return sockets.ReadersInThread(loop) if isinstance(loop, asyncio.ProactorEventLoop) else loop
 
@@ -89,8 +87,6 @@ def folder_lock(folder: str, seconds: float) -> AbstractContextManager[None]:
 @contextmanager
 def scratch_path(prefix: str) -> Iterator[str]:
     """A killed process leaves the file, because open() cannot read one that Windows is to delete."""
-    import tempfile
-
     path = os.path.join(tempfile.gettempdir(), prefix + os.urandom(8).hex())
     os.close(files.open_private(path, must_be_new=True))
     try:
@@ -194,6 +190,4 @@ def environment_with(variables: Mapping[bytes, bytes]) -> dict[Any, Any]:
 
 
 def startable(command: tuple[str, ...]) -> tuple[str, ...] | str:
-    from kvstore.system.windows.commands import command_line
-
-    return command_line(command)
+    return commands.command_line(command)

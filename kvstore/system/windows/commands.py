@@ -4,8 +4,6 @@ Windows cannot ask a program to end, so there is no grace. The console itself gi
 second process guards it: while this process alone is suspended, as by a debugger, the command goes on.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re

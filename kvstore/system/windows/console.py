@@ -1,7 +1,5 @@
 """The console: what was typed into it, and how it shows escape sequences. Nothing here waits."""
 
-from __future__ import annotations
-
 import ctypes
 import msvcrt
 import struct

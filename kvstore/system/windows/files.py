@@ -1,7 +1,5 @@
 """Files that only their owner can read. Windows ignores a mode: a file inherits its folder's rights."""
 
-from __future__ import annotations
-
 import ctypes
 import msvcrt
 import os

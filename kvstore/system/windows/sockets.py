@@ -3,8 +3,6 @@
 select() takes 512 sockets there. Each client has its own, and two of them for each connection.
 """
 
-from __future__ import annotations
-
 import ctypes
 import select
 import socket
@@ -12,12 +10,11 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from asyncio import AbstractEventLoop
 
 assert sys.platform == "win32"
 
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
 
 _NOT_A_SOCKET: Final = 10038
 _LOOK_SECONDS: Final = 1.0  # between two looks whether a loop was closed

@@ -1,7 +1,5 @@
 """A project that has its own `actors`, `raft` or `kvstore`, with Assent in a folder as pip installs it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The benchmark of deployed clusters: its arithmetic, the figures in the pages, and what a run leaves."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

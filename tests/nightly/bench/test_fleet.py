@@ -1,7 +1,5 @@
 """The benchmark of a fleet: what counts as harm, what fails a run, and what is published."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The footprint of a node: what etcd is filled with, which figures are judged, and a small run."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

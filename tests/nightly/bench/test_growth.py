@@ -1,7 +1,5 @@
 """The benchmark of growth: what fails a run, and that each load carries out its orders."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.growth import __main__ as growth

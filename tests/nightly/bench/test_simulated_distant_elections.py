@@ -1,7 +1,5 @@
 """Simulated elections of nodes that are far apart, with the default settings."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 import pytest

@@ -1,7 +1,5 @@
 """What a call of the command line and the collection of metrics cost: what is judged, and small runs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

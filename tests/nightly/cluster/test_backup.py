@@ -1,7 +1,5 @@
 """Backup and restore as an operator does them, with real processes: of one moment, and one way only."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Real processes with a hundred megabytes in them: what is large is done in steps, nobody falls silent."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Real processes: compacted logs, a node that comes back too late for them, and kill -9 meanwhile."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

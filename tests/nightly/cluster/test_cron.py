@@ -1,7 +1,5 @@
 """`assent cron` and `assent jobs` as real processes, and schedules of users and beside old nodes."""
 
-from __future__ import annotations
-
 import json
 import signal
 import threading

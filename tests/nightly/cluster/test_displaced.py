@@ -1,7 +1,5 @@
 """The first node of a grown cluster loses its disk, and founds a second cluster with its usual settings."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

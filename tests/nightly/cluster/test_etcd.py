@@ -1,7 +1,5 @@
 """Clients of etcd at a real node: the processes that serve them are started, replaced and ended."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

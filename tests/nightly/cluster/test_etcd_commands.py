@@ -1,7 +1,5 @@
 """`assent import --from-etcd` beside a real etcd, and the port for clients of etcd with TLS, by etcdctl."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Garbage to the process that serves clients of etcd, beside a load: no exit, no growth, no wrong answer."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Members and maintenance as a client of etcd sees them, with the nodes of a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Users of etcd before the nodes of a real cluster, which judge what concerns members and snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -5,8 +5,6 @@ may do it. Here each refusal has to come through a whole node: to a bare socket,
 and to clients of etcd. A method that is missing from these tables fails its test.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from itertools import chain

@@ -1,7 +1,5 @@
 """`assent export --to-etcd` beside a real etcd."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Real processes, one of which has its memory go bad: it fences itself, the others serve, it is replaced."""
 
-from __future__ import annotations
-
 import json
 import threading
 from pathlib import Path

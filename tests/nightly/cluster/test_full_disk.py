@@ -4,8 +4,6 @@ Puts end before the disk does; deletes and reads go on; room that comes back is 
 acknowledged is there after kill -9 on the full disk.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import subprocess

@@ -1,7 +1,5 @@
 """Garbage to every socket while a load runs: no exit, no growth of memory, no wrong answer."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

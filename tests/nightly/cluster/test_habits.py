@@ -1,7 +1,5 @@
 """Some seeds of the search for harmful habits of ZeroMQ clients. `make campaign NAME=garbage` tries more."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.system.cluster.habit_search import habits_of, has_keys, site_for

@@ -1,7 +1,5 @@
 """Real nodes with `assent http` beside them: what it tells of their health, and what happens to it."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

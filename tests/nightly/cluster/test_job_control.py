@@ -1,7 +1,5 @@
 """An operator ends runs, and restores a cluster that has jobs, with the real commands."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Real nodes with keys: who is refused and told why, and a cluster that changes its key while it works."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import ExitStack

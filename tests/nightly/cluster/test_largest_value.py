@@ -1,7 +1,5 @@
 """Real processes: the largest request a client may make goes everywhere that a small one goes."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Replicas of a released library are upgraded one by one under load, and then one loses its disk."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -1,7 +1,5 @@
 """Limits and quotas in real clusters: while a member is silent, the clients and the command line."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Real processes: what runs under a lock has ended before the next one holds it, whatever its holder does."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Real processes that come back without their data, and begin no empty cluster beside what is left."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

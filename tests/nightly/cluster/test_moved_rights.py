@@ -1,7 +1,5 @@
 """Random roles move between a real etcd and a real node, and each user may read and write the same keys."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import suppress
 from itertools import product

@@ -1,7 +1,5 @@
 """Nodes that have names, while the name server is silent or does not know one yet."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One user overdoes it at a real node. Another one goes on working, and the operator sees who it is."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

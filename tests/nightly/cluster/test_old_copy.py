@@ -1,7 +1,5 @@
 """Real processes, one of which is started on an old copy of its directory: it finds out, and is replaced."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands of operators and the servers, through one address of nodes that all advertise that address."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

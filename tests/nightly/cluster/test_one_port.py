@@ -1,7 +1,5 @@
 """Clients that reach one port of one node, or a load balancer, at real nodes with keys."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import socket

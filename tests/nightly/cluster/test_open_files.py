@@ -1,7 +1,5 @@
 """More clients than a node may have files open: it serves those that it let in, and goes on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real input through real processes: an import that loses its leader half-way, under the eyes of a watch."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

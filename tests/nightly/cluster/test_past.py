@@ -1,7 +1,5 @@
 """Real processes: the past of a cluster is compacted by policy and by command, and survives kill -9."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The etcd proxy of a node reaches it without a network connection, also after a restart of the proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """One node as a process: how it starts, refuses to start, and ends."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Only a heartbeat or a pulse can then show a watch that it has to read the history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections import Counter

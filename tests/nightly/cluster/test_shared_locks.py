@@ -1,7 +1,5 @@
 """Locks and recipes of this version exclude those of the release 0.2 and of etcdctl, in both directions."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

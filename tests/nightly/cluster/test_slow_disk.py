@@ -1,7 +1,5 @@
 """A leader whose disk becomes slow, as a real process: another one leads, for good, and it does no harm."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import zmq

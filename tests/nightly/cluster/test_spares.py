@@ -1,7 +1,5 @@
 """Real processes, one of them of the last release: a spare takes the place of a dead voter."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from shutil import unpack_archive

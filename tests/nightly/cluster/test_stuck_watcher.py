@@ -1,7 +1,5 @@
 """A watcher that stops reading costs a real node no more than its bound, whatever is published meanwhile."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

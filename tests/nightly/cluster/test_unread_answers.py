@@ -1,7 +1,5 @@
 """A real node with 300 MiB survives clients that ask for more than that, and read nothing."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

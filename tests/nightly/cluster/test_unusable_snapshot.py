@@ -1,7 +1,5 @@
 """Real processes: a leader sends snapshots that are whole, and that the new member's store cannot restore."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster of the last release is upgraded node by node under load, and loses disks."""
 
-from __future__ import annotations
-
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor

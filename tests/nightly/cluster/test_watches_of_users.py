@@ -1,7 +1,5 @@
 """Watches of users at real nodes: those that are refused say so, and no other one misses anything."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Some cells of the fault matrix with real processes: exit code, message, and what is there afterwards."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

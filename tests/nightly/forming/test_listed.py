@@ -1,7 +1,5 @@
 """Real nodes with --cluster, on hosts of the lab: only `assent cluster init` begins their cluster."""
 
-from __future__ import annotations
-
 import shutil
 
 from kvstore.version import VERSION

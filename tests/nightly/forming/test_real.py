@@ -1,7 +1,5 @@
 """Real nodes with seeds: one story in the lab, and the way from a cluster of the last release."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

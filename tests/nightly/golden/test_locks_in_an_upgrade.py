@@ -1,7 +1,5 @@
 """Clients of the last release and of this code share locks, through an upgrade and a rollback."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

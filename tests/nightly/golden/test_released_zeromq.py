@@ -12,8 +12,6 @@ the present example and package have the names of 2.0.
 The test shares no helper with that of the present guide, which may change.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

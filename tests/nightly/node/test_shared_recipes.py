@@ -1,7 +1,5 @@
 """Node.js shares queues and semaphores with Python's clients of this code and of the last release."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import threading

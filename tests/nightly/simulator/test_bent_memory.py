@@ -4,8 +4,6 @@ What it answers before that is withheld from its clients here: that much is the 
 The other direction is in every seed of the simulator: nobody is fenced whose memory did not go bad.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulator.run import merged, passed

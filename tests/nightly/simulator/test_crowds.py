@@ -1,7 +1,5 @@
 """Watchers whose nodes hold events for a moment, as they do for crowds: what is told stays true."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.watch.hub import WatchHub

@@ -1,7 +1,5 @@
 """Elections of nodes with different timeouts, and of nodes that are far apart: safe, and with an end."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulator.run import merged, passed

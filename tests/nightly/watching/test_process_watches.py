@@ -4,8 +4,6 @@ is compacted, and their consumers end them at random and go on with others where
 What really happened is read afterwards without any watch, revision by revision, and before it is compacted.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Logging in, editing and operating: real browsers, TLS, and three encrypted nodes."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """The page says what is so, and has no dead ends: a real browser before real nodes."""
 
-from __future__ import annotations
-
 from kvstore.client import Operation
 from kvstore.recipes import Jobs, ReadLock, Schedule
 from tests.system.web.looking import is_in_sight, rows_of

@@ -1,7 +1,5 @@
 """The part "Jobs": a real encrypted node in a real browser."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

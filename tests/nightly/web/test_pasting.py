@@ -1,7 +1,5 @@
 """What is pasted or typed is what is stored: in Chromium, and in Firefox if it is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

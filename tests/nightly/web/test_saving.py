@@ -1,7 +1,5 @@
 """What is saved is what was meant, and a plan shows first what matters: a real browser before real nodes."""
 
-from __future__ import annotations
-
 from kvstore.client import Operation
 from kvstore.protocol.recipes import IDLE_LEASES
 from kvstore.recipes import Queue, RateLimit

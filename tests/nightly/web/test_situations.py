@@ -3,8 +3,6 @@
 The parts come from the page's own links, so one that is missing from the table here fails the test.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The parts "Keys", "Changes", "Leases", "Locks" and "Watches" of the page in a real browser."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable, Iterator

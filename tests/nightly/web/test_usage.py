@@ -1,7 +1,5 @@
 """The parts "Clients" and "Space", and the users of leases and locks: a real node in a real browser."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

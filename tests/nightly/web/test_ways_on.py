@@ -1,7 +1,5 @@
 """Each page has a way on, and shows what its reader asked for: a real browser before real nodes."""
 
-from __future__ import annotations
-
 from kvstore.client import Operation
 from kvstore.recipes import Queue, Schedule
 from tests.system.web.looking import MARKUP, is_in_sight, rows_of

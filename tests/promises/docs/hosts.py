@@ -3,8 +3,6 @@
 All hosts see one directory, which stands for the copies of key files and backups.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The parts of a Markdown page that tests read: fenced blocks, sections and tables. Sentences are free."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Each entry is a name and the parts of one message; the document shows them in hexadecimal under that name.
 """
 
-from __future__ import annotations
-
 import msgpack
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """docs/client.md and docs/history.md: their code runs, from top to bottom."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The page on Django: its code is that of the example, whose tests pass on a cluster of their own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """docs/etcd.md: the program for a client of etcd runs, and an import from a real etcd shows what it says."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The page on FastAPI: its code is that of the example, its tests pass, and two replicas work together."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

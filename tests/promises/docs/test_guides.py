@@ -1,7 +1,5 @@
 """The guides: the tour's service, the tables for users of other stores, and the actors. Their code runs."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """The tour's commands that install Assent from a clone, with the pip that comes with this Python."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """docs/jobs.md: each example does what the page says. tests/system/node runs the one for Node.js."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import shlex

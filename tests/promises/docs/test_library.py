@@ -1,7 +1,5 @@
 """The guide for users of the library: its code is run from top to bottom, its table is that of the code."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

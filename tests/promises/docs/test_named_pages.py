@@ -1,7 +1,5 @@
 """What programs and alert rules name outside the links of the manual is there."""
 
-from __future__ import annotations
-
 import re
 import zipfile
 

@@ -1,7 +1,5 @@
 """docs/protocol.md against the code: every example, byte for byte."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """docs/protocol.md against the numbers in the code: each in its table, under its name, and no other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

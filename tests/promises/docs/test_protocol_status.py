@@ -3,8 +3,6 @@
 The series of METRICS are compared with the table from which all programs have their names.
 """
 
-from __future__ import annotations
-
 import re
 
 from kvstore.protocol.metric_names import BUCKETS, SERIES

@@ -1,7 +1,5 @@
 """The README's tour and examples against three real nodes, and the links of all pages."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

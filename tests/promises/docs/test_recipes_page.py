@@ -1,7 +1,5 @@
 """docs/recipes.md: its code runs, from top to bottom."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A reader saves a backup and sets limits, loses all disks, and follows docs/restore.md."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

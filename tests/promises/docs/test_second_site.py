@@ -4,8 +4,6 @@ The word after the language of a block says where it is typed. Each machine is a
 addresses a free port on loopback.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The way to three machines, typed as docs/security.md has it, on the three hosts of a lab."""
 
-from __future__ import annotations
-
 from tests.lab.hosts import Lab
 from tests.promises.docs.hosts import NAMES, Operator, commands_of
 

@@ -4,8 +4,6 @@ The command line stops where the command itself would begin. Only transactions a
 are a language of its own.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

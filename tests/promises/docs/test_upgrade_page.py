@@ -1,7 +1,5 @@
 """The page on upgrades names what the test of the released interface checks."""
 
-from __future__ import annotations
-
 import re
 
 from tests.promises.docs.markdown import ROOT, section

@@ -1,7 +1,5 @@
 """docs/zeromq.md: the programs print what the page says, and outlive their leader."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -5,8 +5,6 @@ Blocks marked `varies` show what depends on chance: which node leads, terms, ind
 shape. Those marked `service` need the tour's own programs, so test_guides.py types them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Prepares the programs of docs/zeromq.md, for the page's tests and its campaign."""
 
-from __future__ import annotations
-
 from tests.promises.docs.markdown import ROOT
 
 PAGE = ROOT / "docs" / "zeromq.md"

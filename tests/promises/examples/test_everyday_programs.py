@@ -1,7 +1,5 @@
 """The everyday programs of examples/, as their users start them, before one node for all."""
 
-from __future__ import annotations
-
 import http.client
 import importlib
 import json

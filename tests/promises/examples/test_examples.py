@@ -1,7 +1,5 @@
 """The examples do what they say, with few lines: they are what somebody reads first who builds on `raft`."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import os

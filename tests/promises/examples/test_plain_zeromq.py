@@ -1,7 +1,5 @@
 """examples/plain_zeromq.py keeps the rules for a client, against scripted nodes and real ones."""
 
-from __future__ import annotations
-
 import atexit
 import importlib.util
 import json

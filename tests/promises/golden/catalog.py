@@ -1,7 +1,5 @@
 """The golden directories of nodes, and what each is said to contain."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

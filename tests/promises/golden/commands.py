@@ -4,8 +4,6 @@ What was made once stays as it is: a test that read the bodies from here would f
 it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from kvstore import protocol

@@ -13,8 +13,6 @@ defined is not recorded, so files may move. The lines look like these:
     assent get <1>
 """
 
-from __future__ import annotations
-
 import ast
 import dis
 import importlib
@@ -27,6 +25,8 @@ from types import ModuleType
 from typing import Any
 
 import click
+
+lazy from kvstore.cli import cli
 
 PACKAGES = ("actors", "raft", "kvstore")
 MODULES = (
@@ -159,7 +159,6 @@ def flags(command: click.Command, words: str = "assent") -> Iterator[str]:
 
 
 def interface() -> list[str]:
-    from kvstore.cli import cli
 
     return [*names(), *flags(cli)]
 

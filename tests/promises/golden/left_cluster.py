@@ -1,7 +1,5 @@
 """A node of the present code on the data and keys that a release has left."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from shutil import unpack_archive
 

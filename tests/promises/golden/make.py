@@ -5,8 +5,6 @@ makes what is missing and touches nothing that is there: the files of an older v
 that time wrote, and no later program could make them again. Beside each stands what is to be found in it.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import tempfile

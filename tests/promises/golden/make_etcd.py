@@ -5,8 +5,6 @@ For the version of the program ETCD it writes to `etcd/`: a snapshot, the `db` o
 etcd itself answers about that state. Files that exist are replaced.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 import socket

@@ -7,8 +7,6 @@ an archive, the file of a cache, and the key files of the cluster and its users.
 Run by hand, once for a release; never by a test.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -6,8 +6,6 @@ DIRECTORY has the packages of the release. Run by hand, once for a release; neve
 The class may only grow, as the manual demands of any replicated class, because old logs call it.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -20,8 +20,6 @@ in `test_released_node.py` and `test_replicated.py`. Delete the source and the i
 release, and keep its data. `test_released_zeromq.py` says how the npm package and the example are recorded.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from shutil import unpack_archive
 

@@ -5,8 +5,6 @@ PATH, and a node in ASSENT_ENDPOINTS. If it names them, it gets an etcd in ETCD,
 from UP_PORT on, and an encrypted node with root's key file in ASSENT_KEYS.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import pty

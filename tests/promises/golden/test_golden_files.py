@@ -5,8 +5,6 @@ new files. The files of the older versions stay, and stay readable. `released-*`
 of that release that was killed, and a backup that its client saved.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

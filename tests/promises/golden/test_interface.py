@@ -4,8 +4,6 @@
 The example for plain ZeroMQ and the npm package are compared with their released copies.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import re

@@ -5,8 +5,6 @@ release may have translated that one. So never change a line of `json-writes.txt
 field, add a line: the request, a space, and `translate(request).body.hex()`.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

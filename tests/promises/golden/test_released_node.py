@@ -1,7 +1,5 @@
 """A node of this version starts on what a released node left: users, key files and the keys of recipes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 Ends with a code other than 0 if a bug survives, or if a check fails on the tree as it is.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

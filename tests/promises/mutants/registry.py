@@ -21,8 +21,6 @@ A bug is planted only for safety, durability or rights: a wrong answer, a lost w
 must not have.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path

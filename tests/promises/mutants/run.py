@@ -5,8 +5,6 @@ after its bug. What does not end in time is killed with all that it started, and
 check that hangs does not say what is wrong.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

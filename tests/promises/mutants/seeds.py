@@ -3,8 +3,6 @@
 Ends at the first seed that fails, and says which and why.
 """
 
-from __future__ import annotations
-
 import sys
 
 from tests.simulator.run import first_failure

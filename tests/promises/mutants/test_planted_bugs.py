@@ -1,7 +1,5 @@
 """The planted bugs fit the tree as it is, so that they cannot rot between two runs of their campaign."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

@@ -1,7 +1,5 @@
 """The hand that plants bugs, on a tree of two files: what is caught, what survives, and what hangs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psutil

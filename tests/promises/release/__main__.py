@@ -3,8 +3,6 @@
 Prints a line for each step that passed. The results go to dist/ only if all have. Nothing is published.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Installs a package as a user would, far from the source, and types the README's tour on it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Builds the packages of a clone, and checks their versions and contents."""
 
-from __future__ import annotations
-
 import configparser
 import json
 import os

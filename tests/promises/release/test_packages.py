@@ -1,7 +1,5 @@
 """What `make dist` refuses. No package is built here."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ They may found several clusters, even under one cluster id. So no model of one s
 witnesses of their cores, and the rules for meetings in meetings.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace

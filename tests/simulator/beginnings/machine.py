@@ -1,7 +1,5 @@
 """The state machine of simulated replicas. Its state tells which commands it has had, and in which order."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import blake2b
 

@@ -4,10 +4,7 @@ Empty founders that reach no member with data may found another cluster. The wit
 never exchange votes, entries or snapshots. The other promises are here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from kvstore.gateway.cluster.clocks import SKEW_SECONDS
 from kvstore.state_machine.numbering import EPOCH_MICROSECONDS, TICKS_PER_SECOND
@@ -15,9 +12,7 @@ from raft.core.entries import Recovered
 from tests.simulator.cluster import DATE, SimulatedNode
 from tests.simulator.rules.ledger import Directory, Founding
 from tests.simulator.tracing import Violation
-
-if TYPE_CHECKING:
-    from tests.simulator.beginnings.cluster import ListedCluster
+lazy from tests.simulator.beginnings.cluster import ListedCluster
 
 NOTICE_SECONDS = 0.1  # a founder looks more often whom it reaches
 

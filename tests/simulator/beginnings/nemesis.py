@@ -6,8 +6,6 @@ messages of one kind for a while, and the last words of a lost disk may arrive a
 First leaders may go unheard, so that their foundings get rivals.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

@@ -3,8 +3,6 @@
 Production's commands work on real files. So a simulated disk is copied to a temporary folder, and back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path

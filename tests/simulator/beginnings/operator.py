@@ -1,7 +1,5 @@
 """The person who looks after a cluster without seeds: adds members, replaces them, recovers and restores."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 

@@ -4,8 +4,6 @@ After the troubles, a cluster whose majority has its data must go on by itself. 
 recovers it, or founds it anew. In the end, all members must count and have the same state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import ceil
 from random import Random

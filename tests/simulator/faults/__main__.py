@@ -4,8 +4,6 @@ Ends with 1 if a promise is broken, or if nothing was run of a cell that has one
 words. `--write` runs nothing: it derives the promise for each cell, prints it and records it in promises.txt.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

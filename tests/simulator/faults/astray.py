@@ -4,8 +4,6 @@ The node cannot see it while it is at work. It is seen at the next start, by wha
 by what was in the other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

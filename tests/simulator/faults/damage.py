@@ -4,8 +4,6 @@ Each kind of damage looks for something to harm in a scene, and says what must c
 derived from docs/disk.md and from what is on the disk; DAMAGES at the end of the file has them all.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from pathlib import Path

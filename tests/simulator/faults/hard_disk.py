@@ -6,8 +6,6 @@ rewritten to what the ledger says a disk may hold. Only what asks the hardware t
 ledger is the hardware. Each call is numbered and has a name, and a trap may lie in wait for it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

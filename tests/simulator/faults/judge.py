@@ -4,8 +4,6 @@ Starts it again on the real files, and compares what it knows with what it was t
 place and the way out, and must leave the directory as it was.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ picked: calls of that point in the life of tests/simulator/faults/script.py, bef
 count at which the fault strikes, or something is there to be harmed.
 """
 
-from __future__ import annotations
-
 import logging
 import tempfile
 from collections import Counter

@@ -3,8 +3,6 @@
 Each life is started again and judged. What is promised stands in tests/simulator/faults/promises.py.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

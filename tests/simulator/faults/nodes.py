@@ -4,8 +4,6 @@ Clients put keys one by one, and what was acknowledged to them is what has to be
 again; what a read gives must have been put.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

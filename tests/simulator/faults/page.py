@@ -1,7 +1,5 @@
 """The fault matrix as tables to read, and the file that holds what is promised for each cell."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.simulator.faults.damage import DAMAGES

@@ -4,8 +4,6 @@ Judges a call by the file that it concerns and by the bytes that it writes. Know
 layouts from the docstrings of `raft/disk`, and asks nothing of the code that wrote them.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The words are in tests/simulator/faults/judge.py. Each cell is run at one or mor
 and after the calls of its point; what must come of it is derived from what is on the disk then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

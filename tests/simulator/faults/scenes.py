@@ -4,8 +4,6 @@ Reads segments and snapshots by the layouts in the docstrings of `raft/disk`, fr
 harmed yet. So a promise can be derived from what is there, without asking the code that is to keep it.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from functools import cached_property

@@ -4,8 +4,6 @@ Remembers what was appended, in order, and how far that was acknowledged: what a
 can say of anything that is read back whether it is whole, cut, or was never there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The fault matrix with each promised cell once. `make campaign NAME=faults` runs many more of each."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the judge of the fault matrix asks of a refusal."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

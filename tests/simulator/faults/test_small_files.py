@@ -5,8 +5,6 @@ is in tests/unit/raft/disk/test_restore.py, and decay of these files in
 tests/unit/raft/disk/test_decayed_files.py.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

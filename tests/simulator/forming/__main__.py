@@ -1,8 +1,6 @@
 """`python -m tests.simulator.forming`: the stories of clusters with seeds, in the simulator or with real
 nodes in the lab."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import shutil

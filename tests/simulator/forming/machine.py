@@ -1,11 +1,8 @@
 """A simulated machine that runs the lives of a production node with seeds, and a supervisor that restarts
 it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
-from typing import TYPE_CHECKING
 
 from actors import System
 from actors.transport import PEER_PORT
@@ -22,9 +19,7 @@ from tests.simulator.clocks import NodeClock
 from tests.simulator.cluster import DATE, TURN_SECONDS
 from tests.simulator.disk import HostileDisk
 from tests.unit.raft.disk.simulated import PowerLoss
-
-if TYPE_CHECKING:
-    from tests.simulator.forming.simulated import SimulatedWorld
+lazy from tests.simulator.forming.simulated import SimulatedWorld
 
 RESTART_SECONDS = 0.5
 SEGMENT_BYTES = 1 << 16

@@ -3,8 +3,6 @@
 Each node runs the line of the manual, and so has its host's name and the usual ports.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

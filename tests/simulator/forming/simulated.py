@@ -1,7 +1,5 @@
 """The stories' world on the simulator's network, disks and clocks. All that happens follows from the seed."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What happens to clusters that are left alone. Nobody types `assent member` in these stories."""
 
-from __future__ import annotations
-
 from tests.simulator.forming.world import INIT, NAMES, THREE, Seen, World
 
 FIVE = NAMES[:5]

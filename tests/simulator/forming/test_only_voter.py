@@ -1,7 +1,5 @@
 """A simulated cluster with one voter: its clones, its moves, and the learners that doctor asks about."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

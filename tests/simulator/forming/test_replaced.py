@@ -1,7 +1,5 @@
 """Simulated clusters with seeds in which a node's disk is replaced, or its settings no longer fit."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

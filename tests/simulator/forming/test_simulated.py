@@ -1,7 +1,5 @@
 """Clusters with seeds in the simulator: all stories under faults, and what only a simulator can arrange."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """Runs on a host of the lab, and does there what the lab's owner asks through a socket file, a line each."""
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

@@ -3,8 +3,6 @@
 The simulator and the lab each have a World, so both play the same stories.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from pathlib import Path

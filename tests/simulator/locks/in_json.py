@@ -1,7 +1,5 @@
 """Contenders that speak JSON and follow the reference's rules for `lock`, and a guest who waits with them."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

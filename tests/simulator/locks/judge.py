@@ -1,7 +1,5 @@
 """Judges the turns that contenders are given, by the model of the store and the true time."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.simulator.cluster import Cluster

@@ -1,7 +1,5 @@
 """Contenders that use the Python client: its core, its watches and the steps of its places in a line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

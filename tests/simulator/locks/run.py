@@ -1,7 +1,5 @@
 """Runs in which three kinds of contenders share locks: under the drawn faults, or on nodes with seeds."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

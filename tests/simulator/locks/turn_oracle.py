@@ -3,8 +3,6 @@
 A contender asks again when its time is up, so a missed wake-up only looks like a slow network to it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.protocol.command_decoding import decode_read

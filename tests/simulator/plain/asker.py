@@ -1,7 +1,5 @@
 """A program that speaks JSON, and repeats each request at any node until it has a final answer."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """JSON clients that follow keys with waiting requests, and compare each page with the model."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from functools import partial
 from random import Random

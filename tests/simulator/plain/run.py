@@ -1,7 +1,5 @@
 """Runs with clients that speak JSON: under all faults of the nemesis, or beside a node that ails."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from random import Random

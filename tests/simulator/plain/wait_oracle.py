@@ -4,8 +4,6 @@ A client cannot tell a missed wake-up from a slow network, because the events st
 So this oracle notes each request where it reaches a node, and each answer where it leaves.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A JSON client that writes in a session and reads. It shares its keys and history with binary clients."""
 
-from __future__ import annotations
-
 from functools import partial
 from random import Random
 

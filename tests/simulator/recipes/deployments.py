@@ -1,7 +1,5 @@
 """A program that runs `Queue.work()`, and is deployed anew or killed again and again."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Where the cluster has users, it is the guest, whose right comes and goes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from random import Random
 

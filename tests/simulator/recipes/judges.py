@@ -3,8 +3,6 @@
 The oracles compare each logged result with the model. These are the promises that a program relies on.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import NamedTuple
 

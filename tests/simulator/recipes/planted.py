@@ -1,7 +1,5 @@
 """Faults of workers and their commands, with the words of the check that must find each."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.protocol import recipes

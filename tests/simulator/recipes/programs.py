@@ -1,7 +1,5 @@
 """Programs that use recipes through the Python client's core, and the steps of its claims and slots."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

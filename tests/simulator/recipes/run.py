@@ -1,7 +1,5 @@
 """Runs in which programs share a counter, rate limits, a queue, a semaphore and keys with a TTL."""
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore import protocol

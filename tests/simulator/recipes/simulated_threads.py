@@ -3,8 +3,6 @@
 Only what waits in production is replaced: threads, events, the clock, and the renewal of the lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial

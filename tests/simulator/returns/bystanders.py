@@ -4,8 +4,6 @@ After a clean stop or with a new disk, that is all that it had applied. After a 
 applied a second earlier.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 import msgpack

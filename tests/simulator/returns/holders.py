@@ -4,8 +4,6 @@ The judge measures by the true time in which the cluster could answer, which no 
 interruption a moment in both directions, because nodes learn of one only from missing ticks.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 Also restarts of single nodes and changes of leader, which are no outages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

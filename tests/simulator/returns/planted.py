@@ -1,7 +1,5 @@
 """Faults of the return, with the words by which the simulator reports each."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.node.store_applier import StoreApplier

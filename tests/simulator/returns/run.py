@@ -1,7 +1,5 @@
 """One run that judges the return: outages and restarts harm no holder, subscriber or reader."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.simulator.returns.bystanders import LOOK_SECONDS, Bystander

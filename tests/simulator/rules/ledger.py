@@ -4,8 +4,6 @@ A cluster is known here by its founding, and not by any id that nodes give it. S
 but the decoding of configurations: who counts, and what a majority is, are worked out anew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import count
 from typing import NamedTuple

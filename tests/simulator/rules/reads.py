@@ -4,16 +4,12 @@ It is committed, and no lower than what any leader had committed when the read b
 committed in its own term, and has heard that a majority still followed it after the read began.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raft.core import messages as m
 from raft.core.entries import Index
 from tests.simulator.rules.ledger import Asked, Directory, are_majority
-
-if TYPE_CHECKING:
-    from tests.simulator.rules.witness import Witness
+lazy from tests.simulator.rules.witness import Witness
 
 
 class Reads:

@@ -1,15 +1,11 @@
 """The rules for each campaign, each vote and each election won. They hold in transfers, too."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raft.core import messages as m
 from raft.core.entries import Index, Term
 from tests.simulator.rules.ledger import Campaign, Directory, are_majority, counts
-
-if TYPE_CHECKING:
-    from tests.simulator.rules.witness import Witness
+lazy from tests.simulator.rules.witness import Witness
 
 
 class Votes:

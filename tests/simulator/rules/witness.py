@@ -5,8 +5,6 @@ between a core and its callers, and changes nothing. It believes the core's role
 all else from the ledger. The rules for votes and for reads are in votes.py and reads.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

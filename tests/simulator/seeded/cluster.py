@@ -4,8 +4,6 @@ A process runs production's `RunLoop`, as `run_seeded` does. While it serves, it
 here, and is judged by the oracles of its cluster.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from dataclasses import replace
 from itertools import count

@@ -3,11 +3,9 @@
 A run has several after a loss of all data. An old one may return with its volumes, and serve beside the new.
 """
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from kvstore.archive.replay import Rebuilt
@@ -22,9 +20,7 @@ from tests.simulator.audience import Audience
 from tests.simulator.lessees import Lessees
 from tests.simulator.oracles import Oracles
 from tests.simulator.workload import Workload
-
-if TYPE_CHECKING:
-    from tests.simulator.seeded.cluster import SeededCluster, SeededNode
+lazy from tests.simulator.seeded.cluster import SeededCluster, SeededNode
 
 
 class Era:

@@ -5,8 +5,6 @@ so short that chance seldom meets them. Most troubles leave a majority its data,
 and then one does not, or all volumes go at once.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore.protocol import admin

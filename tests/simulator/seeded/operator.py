@@ -1,7 +1,5 @@
 """The person whom the alarms of nodes with seeds call. Does only what the manual leaves to a person."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 

@@ -3,8 +3,6 @@
 `python -m tests.simulator.seeded.planted` tries the seeds of `make sim` that have nodes with seeds, in order.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The only excuse for a loss is that a majority has lost its data. Then the nodes 
 restore or found a cluster.
 """
 
-from __future__ import annotations
-
 from random import Random
 from unittest.mock import patch
 

@@ -4,20 +4,16 @@ Data may be moved or deleted only after a committed configuration has replaced i
 only a process that has opened it may change it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from kvstore.node.seeded import successor_mark
 from raft.disk.data_directory import ASIDE_NAME, IDENTITY_NAME, LOG_NAME
 from tests.simulator.disk import HostileDisk
 from tests.simulator.tracing import Violation
-
-if TYPE_CHECKING:
-    from tests.simulator.seeded.cluster import SeededNode
-    from tests.simulator.seeded.eras import Era
+lazy from tests.simulator.seeded.cluster import SeededNode
+lazy from tests.simulator.seeded.eras import Era
 
 DATA = Path("/data")
 _LOG, _IDENTITY, _FIRST_COPY = DATA / LOG_NAME, DATA / IDENTITY_NAME, DATA / ASIDE_NAME / "first"

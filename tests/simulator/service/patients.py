@@ -3,8 +3,6 @@
 They use the client library's engine, and its rules for renewing leases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

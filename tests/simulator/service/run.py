@@ -3,8 +3,6 @@
 The clients are the library's engine, and the diagnosis comes from the checks of `assent doctor`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from random import Random

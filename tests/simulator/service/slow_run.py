@@ -3,8 +3,6 @@
 A call succeeds if its timeout is five times the delay. A watch is no later, and a lease of that TTL stays.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """Makes a simulated cluster slow: its disks, or the ways between its clients and its nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple

@@ -21,6 +21,8 @@ from tests.harness.small_s3 import BUCKET
 from tests.system.archive.commands import WAIT_SECONDS, Commands
 from tests.system.archive.disaster import disaster, has_reached
 from tests.system.archive.two_pasts import two_pasts
+lazy from kvstore.archive.bucket import PART_BYTES, Bucket
+lazy from kvstore.client import Client
 
 OUTAGE_SECONDS = 2  # the server is gone this long, and the archiver then lives this long
 MAX_LOST_SECONDS = {"directory": 2, "S3": 5}
@@ -29,8 +31,6 @@ MAX_LOST_SECONDS = {"directory": 2, "S3": 5}
 def try_large_and_many(directory, server):
     """A backup that is uploaded in parts, and a listing of more than one page."""
     os.environ.update(server.variables)
-    from kvstore.archive.bucket import PART_BYTES, Bucket
-    from kvstore.client import Client
 
     bucket = Bucket(f"s3://{BUCKET}/many")
     for number in range(1100):

@@ -1,7 +1,5 @@
 """The commands that save and restore a backup, run as processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -8,8 +8,6 @@ but it also grows while the host of a virtual machine holds that machine still.
 `DIR.runs` gets a line for each run that exceeds those before: the measure, the count and the actor.
 """
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from collections import Counter

@@ -3,8 +3,6 @@
 All of it is drawn from a seed. None of it can be a call that deletes keys or changes the cluster.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from random import Random

@@ -5,8 +5,6 @@
 Segments of its log are small, so that it often opens another one.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 

@@ -5,8 +5,6 @@ that a correct node must yield to, such as an answer in a higher term; all else 
 are listened to, since they prove that the frames got in.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

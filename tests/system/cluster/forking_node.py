@@ -3,8 +3,6 @@
 python -m tests.system.cluster.forking_node node --name n1 --data-dir DIR …
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """Garbage of every kind, thrown at the sockets of running nodes. Seeded, bounded, and never waiting."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Callable

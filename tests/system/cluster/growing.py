@@ -1,7 +1,5 @@
 """Clusters of real processes whose members come and go: a node starts empty, and is added or initialised."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

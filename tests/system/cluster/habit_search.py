@@ -7,8 +7,6 @@ pass its memory limit, and a quiet client beside them must be served. The search
 for every ten seeds and after each finding. Every other ten have keys.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import re

@@ -3,8 +3,6 @@
 Knows the protocol as docs/protocol.md has it, and uses no code of Assent's own client.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -4,8 +4,6 @@ Once it applies a put of the key /harm/NAME, with its own name, the value of the
 its memory. Everything else is what everybody runs.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 

@@ -7,8 +7,6 @@ token, and /unguarded, and says in one line of JSON whether the first was done, 
 end that the lock is lost.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -1,7 +1,5 @@
 """A cluster of real processes in which nodes of the last release run beside those of the present code."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

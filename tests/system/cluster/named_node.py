@@ -8,8 +8,6 @@ libzmq would ask a real server for a name that is bound, so the address of the l
 its place, if the name is known.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import sys

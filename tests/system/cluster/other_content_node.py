@@ -4,8 +4,6 @@ The node `later` is of a later release: its snapshots have the next version of t
 memory: one bit of what it writes into a snapshot is another one before the checksums are made.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any, Final

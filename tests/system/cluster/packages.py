@@ -1,7 +1,5 @@
 """Real input: what is installed on this machine, as a tree. Standard library only."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from importlib.metadata import distributions

@@ -5,8 +5,6 @@
 It answers each line of JSON with one, or with null if the replica refuses. It stops at the end of its input.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -6,8 +6,6 @@
 After each sync that was delayed, `DIR.delayed` is one byte longer.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

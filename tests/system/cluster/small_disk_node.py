@@ -8,8 +8,6 @@ If `DIR.crowded` exists, other programs have taken the rest of the disk.
 SMALL_DISK_SEGMENT_BYTES in the environment makes segments of the log as small as such a disk wants them.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

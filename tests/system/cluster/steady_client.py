@@ -7,8 +7,6 @@ It runs together with a client that has the name OTHER, until the key /over exis
 what it wrote and what its watch saw, each as [revision, key, value]. A failed call ends it with a traceback.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -6,8 +6,6 @@ It says `watching` when nothing can be missed any more, and in the end one line 
 each length of KEY the revisions that it was told of, up to the event whose value is LAST.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

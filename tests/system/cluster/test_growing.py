@@ -1,7 +1,5 @@
 """Members that come, go and fail, as real processes under load: nothing that was acknowledged is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

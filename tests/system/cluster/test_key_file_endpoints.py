@@ -1,7 +1,5 @@
 """A key file is enough to reach a cluster whose members were all replaced."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import replace

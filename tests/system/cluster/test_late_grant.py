@@ -1,7 +1,5 @@
 """A grant that has waited for a leader for longer than its TTL still gives a lease that one can use."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvstore.client import AsyncClient, Client

@@ -1,7 +1,5 @@
 """Real processes: a lease outlives the leader that granted it, and ends by itself, neither early nor late."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

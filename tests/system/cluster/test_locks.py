@@ -1,7 +1,5 @@
 """Real processes: who stands still too long loses its lock, and only a token keeps out what it does then."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A user with a prefix, and an operator that may not read, use the commands that the manual promises them."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

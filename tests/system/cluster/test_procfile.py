@@ -1,7 +1,5 @@
 """`honcho start` with the Procfile, on free ports."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

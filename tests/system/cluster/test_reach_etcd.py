@@ -1,7 +1,5 @@
 """Import and export reach a real etcd as etcdctl does in the same shell."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

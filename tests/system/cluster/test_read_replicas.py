@@ -1,7 +1,5 @@
 """A learner as a read replica: clients and a proxy read and watch there, and miss no acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -4,8 +4,6 @@
 client is a user, whom that release added. It has a kept path, limits, a quota and an archive, too.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A node with keys, a proxy with TLS and the page, used as on a first day."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

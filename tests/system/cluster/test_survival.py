@@ -1,7 +1,5 @@
 """Real processes: any node serves, and nothing that was acknowledged is lost to kill -9."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A node as a service of systemd, from its start to its end."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

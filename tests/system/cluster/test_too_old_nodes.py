@@ -1,7 +1,5 @@
 """A node of a release before 2.0 is refused by clients, commands and other nodes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

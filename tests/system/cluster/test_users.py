@@ -1,7 +1,5 @@
 """A user on a real node, from the command that adds it to the removal of its key."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The text of the Dockerfile, and the settings that it gives a node."""
 
-from __future__ import annotations
-
 import re
 
 from tests.unit.project.tree import ROOT

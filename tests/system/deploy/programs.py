@@ -3,8 +3,6 @@
 Nothing is installed. A program is downloaded once, and then lies below `build/`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The commands that save backups, as systemd and Kubernetes run them. Each saves one here, and ends."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The container file: what it copies, sets and runs. `make campaign NAME=engines` builds it."""
 
-from __future__ import annotations
-
 import http.server
 import json
 import os

@@ -1,7 +1,5 @@
 """The chart, the manifests and the Compose file, without Helm. `make campaign NAME=chart` runs them."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

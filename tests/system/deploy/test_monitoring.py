@@ -1,7 +1,5 @@
 """The alert rules and the Grafana board: they name series that exist, and the rules do what they say."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The unit for systemd, and the settings that are installed with it."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

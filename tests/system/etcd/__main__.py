@@ -4,8 +4,6 @@ differently.
 Then etcdctl uses a cluster of three nodes whose leader is killed.
 """
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import json

@@ -4,8 +4,6 @@ A step is a method. It raises AssertionError if something is wrong, and returns 
 the words and the output of etcdctl 3.5, and nothing of the API behind it.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

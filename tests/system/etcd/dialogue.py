@@ -4,8 +4,6 @@ Knows the JSON gateway and etcdctl, but no server. Numbers that differ from one 
 out, and keys and values stand as text, not in Base64.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -6,8 +6,6 @@ without an order. In transactions, that is also a read of the past, a delete wit
 inner one.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from random import Random

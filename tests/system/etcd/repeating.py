@@ -1,7 +1,5 @@
 """A step that is repeated on a thread while something else goes on."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

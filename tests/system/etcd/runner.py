@@ -4,8 +4,6 @@ Below a command stands what etcd 3.5.1 answered, as a program recorded it. Where
 purpose, its answer follows, each line after "Assent: ".
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Plays the steps of a campaign, and prints a line for each: what it did, and how long it took."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 

@@ -5,8 +5,6 @@ FILE is the Python of an environment that has both packages, which bring their t
 proxy that runs beside the nodes. Meanwhile one leader after the other is killed and started again.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The proxy answers as etcd 3.5.1 did: the same calls over JSON, word for word."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from functools import partial

@@ -4,8 +4,6 @@ As a program, it takes its options in JSON, and then calls a method for each lin
 end with the test, however that ends.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -3,8 +3,6 @@
 The comment behind a `console.log` is what it must print.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import select

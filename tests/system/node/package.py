@@ -1,7 +1,5 @@
 """Builds, packs and installs the package for Node.js, outside the repository."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

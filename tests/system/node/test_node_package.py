@@ -1,7 +1,5 @@
 """The package for Node.js: its own tests, its guide, and what it declares."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

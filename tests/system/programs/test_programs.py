@@ -1,8 +1,6 @@
 """Each row of "In real programs" in the manual is a program here: its docstring is the row's first
 cell."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

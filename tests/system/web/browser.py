@@ -3,8 +3,6 @@
 It is steered through two pipes, in the Chrome DevTools Protocol: JSON messages that end with a zero byte.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

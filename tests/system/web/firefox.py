@@ -3,8 +3,6 @@
 It is steered over a socket, in the protocol Marionette: each JSON message follows its length and a colon.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

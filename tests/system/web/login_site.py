@@ -1,7 +1,5 @@
 """`assent http` with TLS, a login and editing, before three encrypted nodes. And a person who uses it."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Opens the page in the browser, and reads what it shows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.system.web.browser import Browser

@@ -1,7 +1,5 @@
 """The server of the page, with pretended clusters in the place of a real one."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

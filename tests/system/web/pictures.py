@@ -5,8 +5,6 @@ python -m tests.system.web.pictures DIR --tour      logging in and editing, on a
 python -m tests.system.web.pictures --docs          those of the documentation: `make screenshots`
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import struct

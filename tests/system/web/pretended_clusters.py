@@ -1,7 +1,5 @@
 """What the observer would have seen of clusters in many states, without a cluster."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The server of the page, with a store that has something of everything."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

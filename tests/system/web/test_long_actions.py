@@ -1,7 +1,5 @@
 """Long actions show their progress and their true result: in a browser, and through nginx with HTTPS."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

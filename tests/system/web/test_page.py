@@ -1,7 +1,5 @@
 """The page in a real browser, with pretended clusters."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

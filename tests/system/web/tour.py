@@ -3,8 +3,6 @@
 A test takes this tour, and so does `pictures.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.system.web.login_site import Person, Site

@@ -1,7 +1,5 @@
 """How many new connections may wait at a socket that listens."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from pathlib import Path

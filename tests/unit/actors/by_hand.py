@@ -1,13 +1,13 @@
 """ZMTP by hand: the far end of a connection, which can break off or go deaf at any moment."""
 
-from __future__ import annotations
-
 import ctypes
 import socket
 import struct
 import sys
 import time
 from contextlib import suppress
+lazy import fcntl
+lazy import termios
 
 from tests.unit.actors.world import DEADLINE_SECONDS
 
@@ -71,8 +71,6 @@ def _unsent_bytes(connection: socket.socket) -> int:
         return 0  # it has no call for this
     if sys.platform == "darwin":
         return connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
-    import fcntl
-    import termios
 
     return struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0]
 

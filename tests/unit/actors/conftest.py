@@ -1,7 +1,5 @@
 """The worlds that the tests of this folder run in."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

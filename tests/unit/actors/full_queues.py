@@ -6,8 +6,6 @@ version. Otherwise the queues are as in service, and the other ends are of earli
 heartbeats of ZMTP. It says "lives" when all was read and every connection forgotten.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

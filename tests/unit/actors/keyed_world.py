@@ -1,7 +1,5 @@
 """Nodes, clients and subscribers with keys, on real sockets."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

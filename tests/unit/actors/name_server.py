@@ -1,7 +1,5 @@
 """A name server that a test holds in its hand. Nobody asks a real one."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

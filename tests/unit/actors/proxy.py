@@ -1,7 +1,5 @@
 """A network between two endpoints that loses connections in silence, or is slow."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """A system with a client port and a publisher, for tests of what reaches them over real sockets."""
 
-from __future__ import annotations
-
 from actors import Subscription, System, SystemClock, TransportLimits, read_subscription
 from tests.unit.actors.world import Recorder, World, make_codec, pump
 

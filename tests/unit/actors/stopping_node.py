@@ -4,8 +4,6 @@ Its arguments are the endpoints of the peers. It says "ready" when it runs, "ful
 takes no more, and "stopped" when its actor was stopped.
 """
 
-from __future__ import annotations
-
 import logging
 import signal
 import sys

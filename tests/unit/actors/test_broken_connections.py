@@ -1,7 +1,5 @@
 """Connections that break while nobody reads, and those that vanish without a word."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Calls go to whichever node listens at an endpoint, and make it no peer."""
 
-from __future__ import annotations
-
 from actors import System, SystemClock
 from tests.unit.actors.world import Note, Recorder, make_codec, pump
 

@@ -1,7 +1,5 @@
 """Peers that come, go, move and are refused while the loop runs, and a stop that waits for its actors."""
 
-from __future__ import annotations
-
 import pytest
 
 from actors import Address, Clock, ManualClock, System, SystemClock

@@ -1,7 +1,5 @@
 """Which connections of a port have a place."""
 
-from __future__ import annotations
-
 import socket
 import time
 

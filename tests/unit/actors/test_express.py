@@ -1,7 +1,5 @@
 """Messages that must not wait for what is large: they have a connection of their own."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from actors import Actor, Address, System, SystemClock

@@ -1,7 +1,5 @@
 """The frame filter: which headers are let in, and what is counted of the others."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Histograms: each duration is in the one bucket that is for it, and nothing is lost."""
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 

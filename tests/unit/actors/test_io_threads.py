@@ -1,7 +1,5 @@
 """Which thread of libzmq moves the frames of a socket: bulk for clients must not delay other nodes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ports with keys: who gets in, whose frames they are, and which topics a subscriber gets."""
 
-from __future__ import annotations
-
 import math
 import sys
 from contextlib import suppress

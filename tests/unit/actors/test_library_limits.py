@@ -1,7 +1,5 @@
 """What a program may do with the library on ZeroMQ: many actors, far deadlines, forks, wrong peers."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import closing

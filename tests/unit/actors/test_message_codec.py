@@ -1,7 +1,5 @@
 """The codec: what goes in comes out, and a stranger's bytes give messages or MalformedFrame, nothing else."""
 
-from __future__ import annotations
-
 import enum
 import tracemalloc
 from dataclasses import dataclass

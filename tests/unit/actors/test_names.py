@@ -1,7 +1,5 @@
 """Names that do not resolve, resolve late, or lead elsewhere after a restart; and peers that have them."""
 
-from __future__ import annotations
-
 import os
 import resource
 import socket

@@ -2,14 +2,11 @@
 
 import enum
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+lazy from collections.abc import Sequence
 
 import pytest
 
 from actors import Codec
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 
 class Colour(enum.IntEnum):

@@ -1,7 +1,5 @@
 """A port of real sockets tells what waits for a client, and takes fewer of the frames that are costly."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A transport of the program's own, written for an earlier version, still carries messages."""
 
-from __future__ import annotations
-
 from actors import Address, ManualClock, MemoryNetwork, System, Transport
 from tests.unit.actors.world import Note, Recorder, make_codec
 

@@ -1,7 +1,5 @@
 """The public names of `actors` are all there, and their files are loaded when one of them is asked for."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

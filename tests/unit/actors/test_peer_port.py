@@ -1,7 +1,5 @@
 """Between nodes: delivery, restarts, peers that are down, stopped or flooded, frames that are too large."""
 
-from __future__ import annotations
-
 import socket
 import time
 

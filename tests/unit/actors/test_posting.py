@@ -1,7 +1,5 @@
 """What is given to an actor from outside the loop: it wakes the loop, keeps its order, and does not wait."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 

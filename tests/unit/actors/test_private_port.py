@@ -1,7 +1,5 @@
 """A child's connections through the door are those of a client that may do everything, and are bounded."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -1,7 +1,5 @@
 """A system as a process of its own: how it ends."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

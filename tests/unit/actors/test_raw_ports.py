@@ -1,8 +1,6 @@
 """Client ports and publishers: raw frames in both directions, subscriptions, and what strangers may do
 there."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """A message whose fields its receiver would refuse raises at the sender, and no other message does."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 from typing import NamedTuple

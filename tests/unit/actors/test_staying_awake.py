@@ -1,7 +1,5 @@
 """A wait that begins awake: it looks out for a moment before it sleeps, once, and keeps its timeout."""
 
-from __future__ import annotations
-
 import pytest
 
 from actors import zeromq_transport

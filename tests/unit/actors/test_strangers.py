@@ -1,7 +1,5 @@
 """Garbage to the peer port: nothing ends the loop, everything is counted, and true peers are still heard."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Callable, Iterator

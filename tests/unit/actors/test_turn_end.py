@@ -1,7 +1,5 @@
 """The end of a turn: actors do what nobody waits for, once all answers have left."""
 
-from __future__ import annotations
-
 from actors import Actor, Address, ManualClock, System
 from tests.unit.actors.world import Client, MemoryWorld, Note, Recorder, World, make_codec
 

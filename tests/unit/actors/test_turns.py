@@ -1,7 +1,5 @@
 """The loop: in what order actors run, when deadlines are due, and what happens when an actor fails."""
 
-from __future__ import annotations
-
 import logging
 import threading
 

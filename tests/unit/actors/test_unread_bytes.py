@@ -1,7 +1,5 @@
 """What waits in a port's queues: bytes that nobody has read, and bursts that nobody has sent yet."""
 
-from __future__ import annotations
-
 import socket
 import time
 from contextlib import ExitStack, closing

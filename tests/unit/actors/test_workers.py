@@ -4,8 +4,6 @@ Here both ends turn in one thread; what a process more is like is tested with re
 (tests/system/cluster).
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterator

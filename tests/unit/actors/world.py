@@ -1,7 +1,5 @@
 """One way to drive systems over both transports: queues in memory, and real sockets on free ports."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`from assentd import …` has all that programs use, and loads only what is asked for."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 
@@ -12,6 +10,7 @@ from kvstore import client, recipes
 from kvstore.recipes import settings
 from kvstore.testing import cluster
 from tests.unit.project.tree import ROOT
+lazy import kvstore.client
 
 
 def printed(code: str) -> str:
@@ -75,7 +74,6 @@ print(*sys.modules.keys() - of_zmq)
 
 
 def test_each_name_of_the_client_can_be_imported_and_is_listed():
-    import kvstore.client
 
     assert all(getattr(kvstore.client, name) for name in kvstore.client.__all__)
     assert set(kvstore.client.__all__) <= set(dir(kvstore.client))

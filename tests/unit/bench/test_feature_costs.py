@@ -1,7 +1,5 @@
 """What features cost: how the laps of several clusters become ratios that can be trusted."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench import feature_costs

@@ -1,7 +1,5 @@
 """The benchmarks' arithmetic: what a ratio means, and what the file of results has."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The name server of a benchmark: what it answers, byte by byte."""
 
-from __future__ import annotations
-
 from bench.silent_dns import answer
 
 HEADER = bytes.fromhex("abcd 0100 0001 0000 0000 0000")

@@ -1,7 +1,5 @@
 """The figures' drawing: where a value lies on an axis, what an axis begins and ends with, what a file has."""
 
-from __future__ import annotations
-
 import xml.etree.ElementTree as ElementTree
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare scenarios with what happens, or write what happens into them."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

@@ -5,8 +5,6 @@ can crash between a write and its sync, and everything that happens is noted in 
 commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from raft.core.entries import NodeId, Recovered

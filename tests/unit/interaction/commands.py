@@ -1,7 +1,5 @@
 """Commands that make things happen at nodes: clusters, clocks, clients and disks."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 
 from raft.core.entries import EntryKind, HardState, Recovered

@@ -1,7 +1,5 @@
 """Commands that show, and change nothing."""
 
-from __future__ import annotations
-
 from raft.core import Core
 from tests.unit.interaction.stage import Stage, command
 from tests.unit.interaction.words import entries_text, table

@@ -4,8 +4,6 @@ Mail is sent when a node speaks, and arrives when the scenario says so. Which ma
 route and a kind, both optional: "n1->n2", "n1->*", "AppendEntries".
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy as copy_of
 from fnmatch import fnmatchcase

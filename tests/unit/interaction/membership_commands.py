@@ -1,7 +1,5 @@
 """Commands for operators: who takes part, and who leads."""
 
-from __future__ import annotations
-
 from tests.unit.interaction.stage import Stage, command
 from tests.unit.interaction.words import configuration_text
 from tests.unit.raft.core.network import change as change_membership

@@ -1,7 +1,5 @@
 """Plays scenarios: each command against the cluster, and what it says against what the file says."""
 
-from __future__ import annotations
-
 import difflib
 from pathlib import Path
 

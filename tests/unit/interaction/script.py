@@ -4,8 +4,6 @@ A line that begins with "> " is a command. The indented lines below it are its o
 and the first line is the heading. Knows the form of a file, and nothing of what the commands mean.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Commands for snapshots: when one is taken, and how long a state machine takes to take one in."""
 
-from __future__ import annotations
-
 from tests.unit.interaction.stage import ScenarioError, Stage, command
 
 

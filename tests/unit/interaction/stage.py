@@ -1,7 +1,5 @@
 """What commands have in common: the stage that they act on, how they are found, and how they go wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Every scenario says what happens, and a scenario that does not would be seen."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 2@1 is the entry of index 2 and term 1. What an entry holds follows, if it holds anything worth reading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import fields
 from typing import Any

@@ -1,7 +1,5 @@
 """Descriptors, threads or processes run short for a while: nothing ends, and what failed is done later."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

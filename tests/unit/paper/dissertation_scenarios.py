@@ -1,7 +1,5 @@
 """The scenarios of Ongaro's dissertation; those of the paper, and what the rows mean, are in scenarios.py."""
 
-from __future__ import annotations
-
 from tests.unit.paper.scenarios import (
     CRASHES,
     PERSISTENCE,
@@ -25,8 +23,8 @@ DISSERTATION = (
         "term and vote are on disk before an answer leaves",
         (
             PERSISTENCE,
-            "interaction/scenarios/vote_and_crash.txt",
-            "interaction/scenarios/candidate_and_crash.txt",
+            "unit/interaction/scenarios/vote_and_crash.txt",
+            "unit/interaction/scenarios/candidate_and_crash.txt",
         ),
     ),
     Scenario(
@@ -34,8 +32,8 @@ DISSERTATION = (
         "entries are on disk before they count",
         (
             f"{WRITING}::test_the_leaders_own_entries_count_when_they_are_on_its_disk",
-            "interaction/scenarios/crash_before_sync.txt",
-            "interaction/scenarios/crash_after_sync.txt",
+            "unit/interaction/scenarios/crash_before_sync.txt",
+            "unit/interaction/scenarios/crash_after_sync.txt",
         ),
     ),
     Scenario(
@@ -46,15 +44,15 @@ DISSERTATION = (
     Scenario(
         "3.10",
         "a transfer: the target gets all, campaigns at once and wins",
-        (TRANSFER, "interaction/scenarios/transfer.txt", "interaction/scenarios/transfer_to_slow.txt"),
+        (TRANSFER, "unit/interaction/scenarios/transfer.txt", "interaction/scenarios/transfer_to_slow.txt"),
     ),
     Scenario(
         "3.10",
         "a transfer that fails is given up after an election timeout",
         (
             f"{TRANSFER}::test_if_the_target_does_not_take_over_the_leader_goes_on_after_an_election_timeout",
-            "interaction/scenarios/transfer_timeout.txt",
-            "interaction/scenarios/late_timeout_now.txt",
+            "unit/interaction/scenarios/transfer_timeout.txt",
+            "unit/interaction/scenarios/late_timeout_now.txt",
         ),
     ),
     Scenario(
@@ -74,7 +72,7 @@ DISSERTATION = (
             f"{SERVERS}::test_a_configuration_is_used_as_soon_as_it_is_in_the_log",
             f"{SERVERS}::test_a_configuration_goes_when_its_entry_is_overwritten",
             f"{SERVERS}::test_an_uncommitted_configuration_outlives_a_restart",
-            "interaction/scenarios/roll_back.txt",
+            "unit/interaction/scenarios/roll_back.txt",
         ),
     ),
     Scenario(
@@ -89,7 +87,7 @@ DISSERTATION = (
             f"{SERVERS}::test_one_change_at_a_time",
             f"{SERVERS}::test_no_change_before_the_leader_has_committed_an_entry_of_its_term",
             f"{SERVERS}::test_without_that_rule_two_majorities_that_do_not_meet_would_decide",
-            "interaction/scenarios/one_change_at_a_time.txt",
+            "unit/interaction/scenarios/one_change_at_a_time.txt",
         ),
     ),
     Scenario(
@@ -102,7 +100,7 @@ DISSERTATION = (
         "a new server catches up in rounds",
         (
             f"{SERVERS}::test_a_new_server_catches_up_in_rounds_and_is_late_if_a_round_takes_too_long",
-            "interaction/scenarios/add_voter.txt",
+            "unit/interaction/scenarios/add_voter.txt",
         ),
     ),
     Scenario(
@@ -116,7 +114,7 @@ DISSERTATION = (
         (
             f"{SERVERS}::test_a_server_that_its_own_configuration_leaves_out_may_still_be_needed",
             f"{SERVERS}::test_a_server_that_is_left_out_does_not_vote_for_itself",
-            "interaction/scenarios/left_out_but_needed.txt",
+            "unit/interaction/scenarios/left_out_but_needed.txt",
         ),
     ),
     Scenario(
@@ -140,7 +138,7 @@ DISSERTATION = (
         "a leader may crash at any moment of a joint change",
         (
             f"{SERVERS}::test_a_leader_may_crash_at_any_moment_of_a_joint_change",
-            "interaction/scenarios/joint_and_crash.txt",
+            "unit/interaction/scenarios/joint_and_crash.txt",
         ),
     ),
     Scenario(
@@ -168,7 +166,7 @@ DISSERTATION = (
             f"{SENDING}::test_the_receiver_is_restarted_in_the_middle",
             f"{SENDING}::test_the_leader_changes_in_the_middle",
             "unit/raft/disk/test_snapshot_faults.py",
-            "interaction/scenarios/snapshot_interrupted.txt",
+            "unit/interaction/scenarios/snapshot_interrupted.txt",
         ),
     ),
     Scenario(
@@ -176,8 +174,8 @@ DISSERTATION = (
         "a leader that hears no majority steps down",
         (
             f"{READS}::test_a_leader_steps_down_unless_it_hears_a_quorum",
-            "interaction/scenarios/check_quorum.txt",
-            "interaction/scenarios/one_way_partition.txt",
+            "unit/interaction/scenarios/check_quorum.txt",
+            "unit/interaction/scenarios/one_way_partition.txt",
         ),
     ),
     Scenario(
@@ -204,8 +202,8 @@ DISSERTATION = (
         (
             f"{READS}::test_one_round_serves_all_that_wait_and_one_is_under_way_at_most",
             f"{READS}::test_the_leader_answers_followers_after_the_same_round",
-            "interaction/scenarios/read_index.txt",
-            "interaction/scenarios/follower_reads.txt",
+            "unit/interaction/scenarios/read_index.txt",
+            "unit/interaction/scenarios/follower_reads.txt",
         ),
     ),
     Scenario(
@@ -220,14 +218,14 @@ DISSERTATION = (
     Scenario(
         "9.6",
         "pre-vote: a server that was away comes back without disturbing",
-        (PRE_VOTE, "interaction/scenarios/pre_vote.txt"),
+        (PRE_VOTE, "unit/interaction/scenarios/pre_vote.txt"),
     ),
     Scenario(
         "10.2.1",
         "a leader writes in parallel; a majority of others is enough",
         (
             f"{WRITING}::test_a_majority_of_others_is_enough_before_the_own_sync",
-            "interaction/scenarios/own_disk.txt",
+            "unit/interaction/scenarios/own_disk.txt",
         ),
     ),
     Scenario(
@@ -236,9 +234,9 @@ DISSERTATION = (
         (
             f"{WRITING}::test_appends_are_pipelined_up_to_the_window",
             f"{WRITING}::test_a_window_full_of_lost_appends_recovers_after_a_heartbeat",
-            "interaction/scenarios/pipeline.txt",
-            "interaction/scenarios/lost_appends.txt",
-            "interaction/scenarios/full_window.txt",
+            "unit/interaction/scenarios/pipeline.txt",
+            "unit/interaction/scenarios/lost_appends.txt",
+            "unit/interaction/scenarios/full_window.txt",
         ),
     ),
 )

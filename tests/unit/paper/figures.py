@@ -1,7 +1,5 @@
 """Logs as the paper draws them: a line for each server, with the terms of its entries from index 1 on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from raft.core.entries import NodeId

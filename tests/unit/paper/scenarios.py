@@ -5,8 +5,6 @@ each scenario names its section, that every file of this folder is here, and tha
 What is not tested says why.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 
@@ -109,7 +107,7 @@ PAPER = (
     Scenario(
         "5.3, figure 7",
         "every follower comes to the leader's log; who could be elected",
-        (FIGURE_7, "interaction/scenarios/probe_and_replicate.txt"),
+        (FIGURE_7, "unit/interaction/scenarios/probe_and_replicate.txt"),
     ),
     Scenario(
         "5.3",
@@ -129,7 +127,7 @@ PAPER = (
         "votes go to logs that are up to date",
         (
             f"{SAFETY}::test_votes_and_pre_votes_go_to_logs_that_are_up_to_date",
-            "interaction/scenarios/log_decides.txt",
+            "unit/interaction/scenarios/log_decides.txt",
         ),
     ),
     Scenario(
@@ -138,8 +136,8 @@ PAPER = (
         (
             FIGURE_8,
             f"{SAFETY}::test_entries_of_an_earlier_term_do_not_commit_by_being_counted",
-            "interaction/scenarios/figure_8_overwritten.txt",
-            "interaction/scenarios/figure_8_committed.txt",
+            "unit/interaction/scenarios/figure_8_overwritten.txt",
+            "unit/interaction/scenarios/figure_8_committed.txt",
         ),
     ),
     Scenario(
@@ -163,7 +161,7 @@ PAPER = (
         "requests repeated or reordered have one effect",
         (
             f"{CRASHES}::test_appends_repeated_and_reordered_have_one_effect",
-            "interaction/scenarios/late_messages.txt",
+            "unit/interaction/scenarios/late_messages.txt",
         ),
     ),
     Scenario("5.5", "a server that crashed in the middle catches up", (CRASHES,)),
@@ -188,7 +186,7 @@ PAPER = (
             f"{MEMBERSHIP}::test_while_joint_an_election_needs_both_majorities",
             f"{MEMBERSHIP}::test_once_the_joint_configuration_is_committed_the_leader_goes_on_to_the_new_one",
             "unit/raft/core/test_quorum.py::test_while_joint_each_set_must_agree_by_itself",
-            "interaction/scenarios/joint.txt",
+            "unit/interaction/scenarios/joint.txt",
         ),
     ),
     Scenario(
@@ -197,7 +195,7 @@ PAPER = (
         (
             f"{MEMBERSHIP}::test_learners_get_the_log_and_are_not_counted",
             f"{MEMBERSHIP}::test_a_server_becomes_a_voter_only_when_it_has_caught_up",
-            "interaction/scenarios/learner.txt",
+            "unit/interaction/scenarios/learner.txt",
         ),
     ),
     Scenario(
@@ -205,7 +203,7 @@ PAPER = (
         "a leader that is not in the new configuration does not count itself, and steps down",
         (
             f"{MEMBERSHIP}::test_a_leader_that_is_not_in_the_new_configuration_does_not_count_itself",
-            "interaction/scenarios/remove_leader.txt",
+            "unit/interaction/scenarios/remove_leader.txt",
         ),
     ),
     Scenario(
@@ -213,8 +211,8 @@ PAPER = (
         "removed servers do not disturb",
         (
             f"{MEMBERSHIP}::test_a_removed_node_with_a_higher_term_deposes_nobody",
-            "interaction/scenarios/removed_node.txt",
-            "interaction/scenarios/vote_gate.txt",
+            "unit/interaction/scenarios/removed_node.txt",
+            "unit/interaction/scenarios/vote_gate.txt",
         ),
     ),
     Scenario(
@@ -223,7 +221,7 @@ PAPER = (
         (
             f"{SNAPSHOTS}::test_the_snapshot_replaces_the_prefix_and_keeps_its_last_index_and_term",
             f"{SNAPSHOTS}::test_a_node_that_knows_no_cluster_learns_its_members_from_the_snapshot",
-            "interaction/scenarios/snapshot_members.txt",
+            "unit/interaction/scenarios/snapshot_members.txt",
         ),
     ),
     Scenario(
@@ -246,7 +244,7 @@ PAPER = (
         (
             f"{SNAPSHOTS}::test_the_last_chunk_installs_and_is_acknowledged_only_after_the_sync",
             f"{SNAPSHOTS}::test_a_stale_snapshot_is_acknowledged_with_the_commit_index_and_changes_nothing",
-            "interaction/scenarios/snapshot_late.txt",
+            "unit/interaction/scenarios/snapshot_late.txt",
         ),
     ),
     Scenario(
@@ -260,7 +258,7 @@ PAPER = (
         (
             f"{SNAPSHOTS}::test_a_log_that_conflicts_is_discarded",
             f"{SNAPSHOTS}::test_nothing_is_handed_out_until_the_state_machine_holds_the_snapshot",
-            "interaction/scenarios/snapshot_slow_restore.txt",
+            "unit/interaction/scenarios/snapshot_slow_restore.txt",
         ),
     ),
     Scenario(
@@ -269,7 +267,7 @@ PAPER = (
         (
             f"{SNAPSHOTS}::test_a_slow_follower_is_sent_the_snapshot_and_then_appends",
             f"{SENDING}::test_others_are_served_while_a_snapshot_is_sent",
-            "interaction/scenarios/snapshot.txt",
+            "unit/interaction/scenarios/snapshot.txt",
         ),
     ),
     Scenario(
@@ -294,7 +292,7 @@ PAPER = (
         (
             f"{CLIENTS}::test_a_leader_begins_its_term_with_an_entry_of_its_own",
             f"{CLIENTS}::test_a_new_leader_answers_no_read_before_an_entry_of_its_term_is_committed",
-            "interaction/scenarios/read_at_new_leader.txt",
+            "unit/interaction/scenarios/read_at_new_leader.txt",
         ),
     ),
     Scenario(
@@ -302,7 +300,7 @@ PAPER = (
         "a majority confirms the leader before a read is answered",
         (
             f"{CLIENTS}::test_a_leader_cut_off_never_answers_and_refuses_when_it_is_deposed",
-            "interaction/scenarios/read_at_old_leader.txt",
+            "unit/interaction/scenarios/read_at_old_leader.txt",
         ),
     ),
     Scenario(

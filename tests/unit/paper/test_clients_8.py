@@ -1,7 +1,5 @@
 """Raft §8: clients find the leader, and read without writing to the log."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.entries import EntryKind

@@ -1,7 +1,5 @@
 """Raft §5.5: crashed followers and candidates; every request may be repeated without harm."""
 
-from __future__ import annotations
-
 from raft.core.messages import AppendResponse
 from tests.unit.raft.core.cores import append_of
 from tests.unit.raft.core.network import (

@@ -1,7 +1,5 @@
 """Dissertation 10.2: writing to disk in parallel, batching and pipelining."""
 
-from __future__ import annotations
-
 from raft.core.messages import AppendEntries, AppendResponse
 from raft.core.progress import ProgressState
 from raft.core.raft_config import RaftConfig

@@ -1,7 +1,5 @@
 """Dissertation 3.10: handing leadership over."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

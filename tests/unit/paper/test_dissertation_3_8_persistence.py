@@ -1,7 +1,5 @@
 """Dissertation 3.8: what must be on disk before an answer leaves, and what may be forgotten."""
 
-from __future__ import annotations
-
 from raft.core.messages import PreVoteResponse, RequestVote, VoteResponse
 from tests.unit.raft.core.network import (
     Network,

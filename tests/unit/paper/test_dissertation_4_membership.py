@@ -1,7 +1,5 @@
 """Dissertation 4: membership changes one server at a time, and what a cluster needs to survive them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

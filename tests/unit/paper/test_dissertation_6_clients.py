@@ -1,7 +1,5 @@
 """Dissertation 6: stepping down without a quorum, and linearizable reads."""
 
-from __future__ import annotations
-
 from raft.core.messages import (
     AppendResponse,
     Heartbeat,

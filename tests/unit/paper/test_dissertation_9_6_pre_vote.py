@@ -1,7 +1,5 @@
 """Dissertation 9.6: the pre-vote, which keeps a node that was away from disturbing those that were not."""
 
-from __future__ import annotations
-
 from raft.core.messages import RequestPreVote
 from raft.core.ready import Role
 from tests.unit.raft.core.network import (

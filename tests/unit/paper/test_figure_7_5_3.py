@@ -1,7 +1,5 @@
 """Raft figure 7: six followers whose logs differ from that of a new leader, in every way there is."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.entries import HardState

@@ -4,8 +4,6 @@ Every leader here begins its term with an entry of its own, and these are the en
 is needed.
 """
 
-from __future__ import annotations
-
 from raft.core.entries import HardState
 from raft.core.messages import AppendEntries, AppendRejected, AppendResponse, Heartbeat, HeartbeatResponse
 from raft.core.raft_config import RaftConfig

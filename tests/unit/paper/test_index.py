@@ -1,7 +1,5 @@
 """Each scenario of the paper and the dissertation has its place, and each test here its section."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path
@@ -12,7 +10,7 @@ from tests.unit.paper.dissertation_scenarios import DISSERTATION
 from tests.unit.paper.scenarios import NOT_TESTED, PAPER, Scenario
 
 HERE = Path(__file__).parent
-TESTS = HERE.parent
+TESTS = HERE.parents[1]
 SECTION = re.compile(r"^(Raft (§\d|figure \d)|Dissertation \d)")
 
 

@@ -1,7 +1,5 @@
 """Raft §5.2: who begins an election, who gets a vote, and how an election ends."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.entries import HardState

@@ -1,7 +1,5 @@
 """Raft §5.3: how a leader gets its log to the others, when an entry commits, and what a follower refuses."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.entries import EntryKind, HardState

@@ -1,7 +1,5 @@
 """Raft §6: cluster membership changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain, combinations
 

@@ -1,7 +1,5 @@
 """Raft §5.4: what keeps a committed entry in the log of every later leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.messages import AppendResponse, PreVoteResponse, RequestPreVote, RequestVote, VoteResponse

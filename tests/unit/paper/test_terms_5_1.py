@@ -1,7 +1,5 @@
 """Raft §5.1: terms are a logical clock; who hears a higher one follows, and who names an old one is told."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

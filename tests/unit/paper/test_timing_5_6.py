@@ -1,7 +1,5 @@
 """Raft §5.6 and §9.3: timing. Without randomness elections may repeat; with it, and room, they are short."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from itertools import accumulate, pairwise

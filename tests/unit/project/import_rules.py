@@ -1,7 +1,5 @@
 """What each folder may import. `test_imports.py` holds the source to it."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import NamedTuple

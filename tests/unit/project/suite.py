@@ -1,7 +1,5 @@
 """Whether the suite has a test, by the name under which pytest would run it."""
 
-from __future__ import annotations
-
 import ast
 import functools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whoever builds on `raft` finds a sentence at every public name."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 from types import ModuleType

@@ -1,11 +1,10 @@
 """Every public error survives pickle and copy, as one that leaves a worker of `multiprocessing` must."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 import pickle
 import re
+from annotationlib import Format
 from importlib import import_module
 from pathlib import Path
 
@@ -52,7 +51,7 @@ def sample(parameter):
 def instance_of(kind):
     if not inspect.isfunction(kind.__init__):
         return kind("the message")
-    _, *parameters = inspect.signature(kind.__init__).parameters.values()
+    _, *parameters = inspect.signature(kind.__init__, annotation_format=Format.STRING).parameters.values()
     return kind(
         *(sample(each) for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD),
         **{each.name: sample(each) for each in parameters if each.kind is each.KEYWORD_ONLY},

@@ -1,7 +1,5 @@
 """What `assent` says where another distribution's packages are in the place of its own."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

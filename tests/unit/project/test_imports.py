@@ -1,7 +1,5 @@
 """Who may import whom: TABLE has a row for each folder, held by a walk over every import statement."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import os

@@ -1,7 +1,5 @@
 """Outside the client's folder, nobody uses a private member of a client: `client.lowlevel` is for that."""
 
-from __future__ import annotations
-
 import ast
 import functools
 from pathlib import Path

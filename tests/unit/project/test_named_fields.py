@@ -1,7 +1,5 @@
 """Where a wrong index makes replicas differ, a field has a name: `record[MOD_REVISION]`, not `record[3]`."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

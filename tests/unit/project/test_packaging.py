@@ -1,7 +1,5 @@
 """What setup.cfg, Procfile, Makefile and the changelog promise, against what is in the tree."""
 
-from __future__ import annotations
-
 import configparser
 import os
 import re

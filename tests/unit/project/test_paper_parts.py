@@ -1,8 +1,6 @@
 """No part of the Raft paper or the dissertation is forgotten. tests/unit/paper/test_index.py finds their
 tests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.paper.dissertation_scenarios import DISSERTATION

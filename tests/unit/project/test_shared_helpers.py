@@ -1,7 +1,5 @@
 """No file imports a test file. What several tests need stands in a module of its own."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

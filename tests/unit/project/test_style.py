@@ -1,7 +1,5 @@
 """The rules of CONTRIBUTING.md that a machine can hold: sizes, docstrings, what is never written."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

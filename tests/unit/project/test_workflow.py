@@ -1,7 +1,5 @@
 """The Makefile, the pins and the workflows for GitHub, against each other."""
 
-from __future__ import annotations
-
 import configparser
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Where the project's files are, for the tests that read them."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 from pathlib import Path

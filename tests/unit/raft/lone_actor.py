@@ -1,7 +1,5 @@
 """One actor by itself: the test is its clock, its neighbours and its network, and keeps all in one order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from actors import Actor, Address

@@ -1,7 +1,5 @@
 """A small machine to be replicated, and replicas of it by hand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from raft.core.entries import NodeId

@@ -1,7 +1,5 @@
 """Settings and commands with which replicas soon take snapshots."""
 
-from __future__ import annotations
-
 from raft.core.raft_config import RaftConfig
 from raft.replica import ReplicaSettings
 from tests.unit.raft.replicas import HandCluster

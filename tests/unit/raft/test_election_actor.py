@@ -1,7 +1,5 @@
 """Election, alone with a clock: when it campaigns, when it frees the votes, and that no two draw alike."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

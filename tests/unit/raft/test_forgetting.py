@@ -3,8 +3,6 @@
 By an old copy of its directory that was put back, or a log that was cut behind its back.
 """
 
-from __future__ import annotations
-
 import shutil
 from copy import deepcopy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Replicas on directories: who founds a cluster, who counts in it, and how two clusters meet."""
 
-from __future__ import annotations
-
 import shutil
 from random import Random
 

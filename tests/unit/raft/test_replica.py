@@ -1,7 +1,5 @@
 """Raft as a library: a replica by hand, the life of a command, and what is told when things break."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft import ConfigurationRefused, MemoryStorage, Rehearsal

@@ -1,7 +1,5 @@
 """Replicas that come, go and hand over, as a program of one's own asks for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots of a machine of one's own: its log is cut, and whoever is behind gets the state instead."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

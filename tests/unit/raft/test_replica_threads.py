@@ -1,7 +1,5 @@
 """A replica on a thread of its own, over real sockets and a real disk: what blocks, and what is left."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a program gives to a replica never ends it as a message that cannot be sent."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft import Verb

@@ -1,7 +1,5 @@
 """A replica behind a link that takes seconds for what it has missed."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from pathlib import Path

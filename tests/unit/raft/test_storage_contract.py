@@ -1,7 +1,5 @@
 """The checks that every Storage must pass, on those that are here; and that each of them can fail."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each promise of a watch: a record that keeps it has no complaint, and one that breaks it has that one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ its node died and whatever was dropped on the way, is in VALIDATORS; only that i
 having been given time to hear of everything.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -12,8 +12,6 @@ lock for which a rival waits, writes, and follows a key.
 It judges durations, so run it on an idle machine.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

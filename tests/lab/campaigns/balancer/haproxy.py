@@ -1,7 +1,5 @@
 """HAProxy with the manual's configuration, and the ways in which the campaign varies that."""
 
-from __future__ import annotations
-
 import re
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Judges one program's notes of one fault, beside its rival's and the store's history. Knows no process."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import NamedTuple
 

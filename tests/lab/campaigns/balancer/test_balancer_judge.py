@@ -1,7 +1,5 @@
 """The campaign `balancer` sees each planted fault, and can vary the manual's configuration."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.lab.campaigns.balancer.haproxy import SETUPS, configuration

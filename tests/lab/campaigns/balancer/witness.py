@@ -5,8 +5,6 @@ It changes the key that the programs follow, waits as a rival for each lock that
 the true history of their writes. It runs until it is killed.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -6,14 +6,15 @@ name of the directory. It writes nothing while the file `idle` is there, and end
 `worker.mjs` does the same for Node.js.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys
 import threading
 import time
 from pathlib import Path
+
+lazy from examples import plain_zeromq as plain
+lazy from kvstore.client import Client
 
 PAUSE_SECONDS = 0.2
 WRITE_SECONDS = 60
@@ -54,7 +55,6 @@ def start(function, *arguments):
 
 
 def python(directory, address, base, name):
-    from kvstore.client import Client
 
     def follow(batch):
         for event in batch.events:
@@ -69,7 +69,6 @@ def python(directory, address, base, name):
 
 
 def example(directory, address, base, name):
-    from examples import plain_zeromq as plain
 
     def follow():
         for change in plain.follow(f"{base}/tick"):

@@ -3,8 +3,6 @@
 Each fault gets new programs and a new balancer, so that it finds their connections at the node that fails.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

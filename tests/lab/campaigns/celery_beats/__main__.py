@@ -5,8 +5,6 @@ A task is due each second, while beats are killed, ended, paused and cut off fro
 killed. If a check fails, the exit code is 1 and the logs stay.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -1,7 +1,5 @@
 """The Celery app of the campaign. It notes in Redis which due time each beat claims and each task is for."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -5,8 +5,6 @@ At most one node lacks its data at a time, unless all are restored, and no volum
 With `--cluster`, an operator does what the nodes' alarms and exit codes ask for.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -4,8 +4,6 @@ A node's data directory is a symbolic link to a volume. So its path leads elsewh
 mount.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable

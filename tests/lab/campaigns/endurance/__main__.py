@@ -6,8 +6,6 @@ Prints what it does and sees. If anything was wrong, the exit code is 1 and the 
 `--minutes 6` plays each runbook once, and `--only node_down` plays one.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

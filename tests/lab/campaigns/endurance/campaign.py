@@ -4,8 +4,6 @@ All waiting goes through `_tick()`, so the clients are judged and the processes 
 Time is counted by the judge of calls, whose clock stands still when the machine does.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

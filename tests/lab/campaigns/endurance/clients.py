@@ -5,8 +5,6 @@ Each use of the product has a thread and a client of its own. It is a generator,
 its calls, and is resumed after a pause. The process never ends by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

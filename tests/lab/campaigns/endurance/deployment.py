@@ -3,8 +3,6 @@
 All hosts share the campaign's directory, which is the working directory, and has key files and logs.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

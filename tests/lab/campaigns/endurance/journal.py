@@ -3,8 +3,6 @@
 A call is written down before it begins. So the campaign sees it hang, even if its whole process is frozen.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

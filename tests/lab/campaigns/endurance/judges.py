@@ -3,8 +3,6 @@
 Pure, and fair to a slow machine: time in which the campaign itself could not run counts against nobody.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import pairwise

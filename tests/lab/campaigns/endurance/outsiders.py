@@ -3,8 +3,6 @@
 Both speak TLS, keep their connection or login as long as it lasts, and turn to the next host if one fails.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 import time

@@ -6,8 +6,6 @@ after which the product warns or gives up shrink with the campaign. In a whole h
 The segments of a node's log are always small, so that the light load fills and frees many of them.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

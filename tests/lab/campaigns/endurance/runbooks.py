@@ -3,8 +3,6 @@
 Each begins with a cluster that is well, and ends when the operator has done all that the manual asks for.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Each fact that a campaign judges is broken once, and its judge has to complain."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 from random import Random

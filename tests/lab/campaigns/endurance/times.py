@@ -3,8 +3,6 @@
 Pure. Deadlines of calls do not shrink, because the machine is no faster in a short campaign.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -3,8 +3,6 @@
 What a hog has taken stays taken, and its floods go on, until its `Greedy` is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable

@@ -5,8 +5,6 @@ The constants are replaced as their modules are loaded, so the product needs no 
 GREED_REAL_LIMITS in the environment, they keep their values.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import resource

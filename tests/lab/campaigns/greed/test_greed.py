@@ -4,8 +4,6 @@ A node and a proxy run under a cap on memory. Each limit has a greedy user of it
 afterwards, so that `doctor` cannot pass by naming the one before.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import subprocess

@@ -3,8 +3,6 @@
 Everything listens on loopback, at free ports, and keeps its files below one directory.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

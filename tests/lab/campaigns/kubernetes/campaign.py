@@ -3,8 +3,6 @@
 A step is a method. It raises AssertionError, or Refused, if something is wrong, and returns what it did.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

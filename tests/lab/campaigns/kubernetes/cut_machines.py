@@ -8,8 +8,6 @@ The API server has one watch of etcd for each kind of object, at any of the prox
 in turn, so each of these watches is hit.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor

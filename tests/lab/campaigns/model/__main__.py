@@ -32,8 +32,6 @@ design:
 The search for a planted fault, such as `foreign-id`, prints the steps that break its invariant.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import shutil

@@ -4,8 +4,6 @@ back.
 Prints a line for each step that passed, with its pause. If one fails, the exit code is 1 and the logs stay.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """An API server of Kubernetes that runs, is written to and is watched while its store changes three times."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """What the stories of a move share: an address that changes its store, and the commands of docs/etcd.md."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

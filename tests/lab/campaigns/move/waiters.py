@@ -1,7 +1,5 @@
 """Contenders for a lock in etcd's Go client, and the story of those that live through a restore."""
 
-from __future__ import annotations
-
 import select
 import signal
 import subprocess

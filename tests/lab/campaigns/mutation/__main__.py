@@ -8,8 +8,6 @@ draw of 150 mutants with the seed 1. A mutant is caught if the tests fail, or ha
 easy to catch, because they raise a `TypeError`.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import sys

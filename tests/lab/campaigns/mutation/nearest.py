@@ -1,7 +1,5 @@
 """The files that are mutated, and their nearest tests. A group runs if those before it have passed."""
 
-from __future__ import annotations
-
 from tests.promises.mutants.registry import ROOT
 
 

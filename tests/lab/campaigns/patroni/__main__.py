@@ -3,8 +3,6 @@
 Prints a line for each step that passed. If one fails, the exit code is 1 and the logs stay.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Two instances of PostgreSQL, each guarded by a Patroni, at free ports of loopback."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

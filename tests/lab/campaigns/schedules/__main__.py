@@ -4,8 +4,6 @@ One worker's clock is a minute ahead, and another's a minute behind. A watch rec
 cluster has stored, and the workers write down what they really begin and end, by the true clock.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

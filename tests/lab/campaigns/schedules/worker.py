@@ -3,8 +3,6 @@
 python -m tests.lab.campaigns.schedules.worker ENDPOINTS FILE CLOCK_ERROR_SECONDS
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -20,8 +20,6 @@ the load average, and says if a program was held up. Options replace what a seed
     python -m tests.lab.campaigns.slow --minutes 0 --seed 1 --kind delay --size 2.3 --tree ../old
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What a seed draws for one trial, and how patient its programs are. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any

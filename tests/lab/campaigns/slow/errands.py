@@ -4,8 +4,6 @@ host.
 Prints the revision of its last write.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ Pure: it knows what the programs wrote down, and when the slowness began and end
 of a program and a complaint. Times in complaints count from the beginning of the slowness.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ many.
 The lab's workers write, watch and contend for locks. The workers here add what is held from start to end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

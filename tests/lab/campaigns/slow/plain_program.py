@@ -3,8 +3,6 @@
 The trial's directory has a copy of the example, which ends the process when it loses a lease or lock.
 """
 
-from __future__ import annotations
-
 import importlib
 import itertools
 import math

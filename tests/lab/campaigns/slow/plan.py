@@ -1,7 +1,5 @@
 """What a program of the campaign is told when it starts, and the files by which it takes orders."""
 
-from __future__ import annotations
-
 import sys
 import time
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Limits the processor time of a process: by a cgroup where one can be made, or else by stopping it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

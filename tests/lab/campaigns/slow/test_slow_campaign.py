@@ -1,7 +1,5 @@
 """The campaign draws what the promise covers, its judge sees each broken part, and its programs run."""
 
-from __future__ import annotations
-
 import math
 import shutil
 from dataclasses import replace

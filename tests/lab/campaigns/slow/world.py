@@ -1,7 +1,5 @@
 """The processes of one trial on hosts of the lab, and the slowness that befalls them."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

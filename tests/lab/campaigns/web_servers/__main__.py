@@ -5,8 +5,6 @@ each second must be neither run twice nor lost. No worker may hang at its end. U
 greenlets of many requests contend for a lock, which must have one holder at a time, and abort no worker.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

@@ -5,8 +5,6 @@ rounds do that after each statement, under each server. Afterwards `bank_tasks.p
 task, and the SQL of the manual is tried.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

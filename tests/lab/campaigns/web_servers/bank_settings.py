@@ -1,7 +1,5 @@
 """The settings of the example for Django, with a header that pauses a worker after a statement of SQL."""
 
-from __future__ import annotations
-
 import signal
 
 from django.db import connection

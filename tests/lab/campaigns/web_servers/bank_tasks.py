@@ -4,8 +4,6 @@ Each round kills a busy worker together with the leader. Then a task pauses its 
 finished it. In the end, one task kills each worker that runs it.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import signal

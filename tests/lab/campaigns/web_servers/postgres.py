@@ -1,7 +1,5 @@
 """A PostgreSQL of a campaign's own, which listens only at a socket in its temporary folder."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -4,8 +4,6 @@ Two holders of a lock would hand out one balance or invoice number twice. No loc
 mail or report may be done twice.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

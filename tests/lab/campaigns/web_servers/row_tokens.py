@@ -4,8 +4,6 @@ The first is paused before one of its statements until it has lost the lock. It 
 come to one of its own. All such pairs are tried, and the balance must count each deposit that was accepted.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

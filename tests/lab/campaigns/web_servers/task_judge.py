@@ -6,8 +6,6 @@
 - The result counts each run. A run is repeated or interrupted only if its process was killed or paused.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 MAX_ATTEMPTS = 3

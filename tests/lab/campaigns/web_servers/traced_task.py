@@ -1,7 +1,5 @@
 """The task of the example for Django, with a row in PostgreSQL for each of its runs, and with faults."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

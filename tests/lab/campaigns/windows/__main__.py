@@ -6,8 +6,6 @@ The part `units` is pytest on Windows, in a copy of the tests that has no source
 pytest on Linux, which starts nodes and programs of Windows. A batch fails if it skips a test, or runs none.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import subprocess

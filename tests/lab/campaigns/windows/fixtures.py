@@ -1,7 +1,5 @@
 """Fixtures of the jobs. They start nodes on Linux, and run Windows programs under Wine."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Programs on Windows: the guides' examples, and each kind of client through the death of a leader."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import time

@@ -1,7 +1,5 @@
 """The installed assent.exe: what users type stays exact or is refused, and commands end when they must."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """What cannot work on Windows is refused in one line, which says what to do."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.cli.other_systems import NEED_POSIX

@@ -3,8 +3,6 @@
 The rig bridges three gaps of Wine 8, which Windows does not have. Each bridge is a function `bridge_…`.
 """
 
-from __future__ import annotations
-
 import configparser
 import os
 import shutil

@@ -15,8 +15,6 @@ A run also fails if it had no writer that changed nodes, no refused fenced write
 list anew.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

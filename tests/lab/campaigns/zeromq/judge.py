@@ -1,7 +1,5 @@
 """Compares the notes of the workers with the store's history. Knows no process. Checks yield complaints."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 FOLLOWED = "/app/"

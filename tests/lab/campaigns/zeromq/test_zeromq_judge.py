@@ -1,7 +1,5 @@
 """Each check of the campaign accepts a right run, and refuses a wrong one."""
 
-from __future__ import annotations
-
 from tests.lab.campaigns.zeromq import judge
 
 

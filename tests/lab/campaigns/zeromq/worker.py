@@ -3,8 +3,6 @@
 The directory has a copy of examples/plain_zeromq.py. `worker.mjs` has the same roles for Node.js.
 """
 
-from __future__ import annotations
-
 import importlib
 import itertools
 import json
@@ -17,6 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.lab.campaigns.zeromq.judge import COUNTER, FENCED, FOLLOWED, LOCK
+lazy from kvstore.client import Client
+lazy from kvstore.errors import AssentError
 
 VALUE_BYTES = 400  # more than any packet of a handshake, so that a fault can hold up just the puts
 COMPACT_SECONDS = 15
@@ -120,9 +120,6 @@ def command(plain, directory):
 
 def record(plain, directory):
     """Notes the true history, by the binary protocol. Compacts it, so that a cut off follower must list."""
-    from kvstore.client import Client  # the other roles start without the library
-    from kvstore.errors import AssentError
-
     old, due = 1, time.monotonic()
     with Client(plain.NODES, timeout_seconds=120) as client:
         for batch in client.watch(FOLLOWED, prefix=True, start_revision=1):

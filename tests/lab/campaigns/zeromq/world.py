@@ -1,7 +1,5 @@
 """Three nodes and the workers on hosts of the lab, and their faults. Each fault heals before the next one."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The same keys written over and over by a whole node on real files: disk, log and memory come to rest."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

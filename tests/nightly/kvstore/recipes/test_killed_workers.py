@@ -1,8 +1,6 @@
 """Real nodes and real workers: one worker is killed, one is stopped for longer than its lease lasts, and the
 leader is killed as well."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

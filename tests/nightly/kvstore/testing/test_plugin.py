@@ -1,7 +1,5 @@
 """The pytest plugin, as the tests of users' programs see it: each scenario is a run of pytest of its own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A cluster for tests is handed out only when it can lose any one node."""
 
-from __future__ import annotations
-
 from kvstore.client import Client
 from kvstore.testing.cluster import WAIT_SECONDS, ClusterForTests
 from tests.harness.memory_cluster import MemoryCluster

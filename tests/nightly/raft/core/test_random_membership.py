@@ -5,8 +5,6 @@ for all state machines, no read from the past; and once the network is good, a c
 whatever configuration the run has left it in.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

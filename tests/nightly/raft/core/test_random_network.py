@@ -4,8 +4,6 @@ Seeded: a failure names its seed, and the seed repeats it. The Oracle knows what
 after each event.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """One encrypted node for the tests of logins and editing. Its own web UI has TLS, and may edit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Three nodes as a client sees them, without a client: what they answer, and a clock that tests move."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.client import ClusterMismatch, NodeStatus, Unreachable

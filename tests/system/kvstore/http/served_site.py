@@ -1,7 +1,5 @@
 """The application behind a real socket, and a visitor that keeps its cookie as a browser would."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

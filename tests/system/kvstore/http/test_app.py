@@ -1,7 +1,5 @@
 """What the paths of `assent http` answer, and to whom."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Without the packages for it, `assent http` says what to install, and a node works without it."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """The server ends what its clients leave open."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """A node loads only the code that it runs, because code is most of the memory of an idle one."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -3,8 +3,6 @@
 Whole nodes with logs on real files; what Python allocates at the most is held against the size of the state.
 """
 
-from __future__ import annotations
-
 import gc
 import tracemalloc
 from collections.abc import Iterator

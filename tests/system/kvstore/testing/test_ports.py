@@ -1,7 +1,5 @@
 """Free ports: two programs that look for some at the same time never find the same."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

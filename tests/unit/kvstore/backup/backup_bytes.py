@@ -1,7 +1,5 @@
 """The bytes of a small backup file, made without a node."""
 
-from __future__ import annotations
-
 from zlib import crc32
 
 from raft.core.entries import SnapshotMeta

@@ -1,7 +1,5 @@
 """A node's data directory, made without the node, and the ways in which one is found damaged."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Files of etcd for tests: those that a real etcd has made, and made-up ones of any shape."""
 
-from __future__ import annotations
-
 import hashlib
 import lzma
 import os

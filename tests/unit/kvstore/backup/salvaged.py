@@ -1,7 +1,5 @@
 """Runs the commands that rescue a damaged directory, and checks what they have saved."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

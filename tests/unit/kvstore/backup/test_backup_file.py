@@ -1,7 +1,5 @@
 """Snapshot files that stand by themselves: whole under their name or not there, every byte checked."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

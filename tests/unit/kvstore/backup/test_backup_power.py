@@ -4,8 +4,6 @@ The file is a real one; beside it a ledger keeps what the platter has of it, so 
 away before any call, let a call fail, or have the platter keep something else than what was written.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

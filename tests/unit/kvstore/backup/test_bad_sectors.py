@@ -1,7 +1,5 @@
 """`assent snapshot salvage` where the disk does not give back wrong bytes but none: the usual way to die."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The logs have entry 1, which is none of the store's, and then a put of /key/N at each index N.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import closing

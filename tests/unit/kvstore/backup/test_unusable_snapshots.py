@@ -2,8 +2,6 @@
 one that bad memory has bent before the checksums were made, one that ends elsewhere, or a later release's.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Durations as texts and timedeltas. Those in whole seconds are tested with the times of the commands."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients of a store in memory, for tests of the command line: the same methods, no cluster."""
 
-from __future__ import annotations
-
 import io
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -32,6 +30,7 @@ from kvstore.client.ops.txn import TxnResult
 from kvstore.client.range_results import decode_range
 from kvstore.errors import EmptyKey, Fenced, PermissionDenied
 from kvstore.protocol import DELETE, PUT, TXN, prefix_range
+lazy from kvstore.errors import Unreachable
 
 PAGE_KEYS = 3  # of a range; small, so that tests cross pages
 
@@ -321,8 +320,6 @@ class FakeClient:
         if endpoint in self._cluster.strangers:
             raise ClusterMismatch(endpoint, "c1", self._cluster.strangers[endpoint])
         if found is None or timeout_seconds < self._cluster.answer_seconds:
-            from kvstore.errors import Unreachable
-
             raise Unreachable((endpoint,))
         return found
 

@@ -1,7 +1,5 @@
 """Runs the command line in this process, with the clients of a store in memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from click.testing import CliRunner, Result

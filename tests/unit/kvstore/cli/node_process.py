@@ -1,7 +1,5 @@
 """`assent node` as a process of its own, for a cluster of one."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Gives the command line clients of played nodes, from which it saves snapshots."""
 
-from __future__ import annotations
-
 from tests.unit.kvstore.client.snapshot_nodes import Nodes, cluster_of
 
 

@@ -1,7 +1,5 @@
 """The command line as a process that runs for some time, and what it starts; all of it ends with the test."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

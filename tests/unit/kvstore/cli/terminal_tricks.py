@@ -1,7 +1,5 @@
 """Text that would control a terminal, and the check that none of it is printed."""
 
-from __future__ import annotations
-
 # A title for the window, a forged row, the one-byte form of ESC [, and text from right to left.
 TRICKS = "\x1b]0;title\x07\n/forged\t\x9b2J\u202e"
 WAIT_SECONDS = 60

@@ -1,7 +1,5 @@
 """The countdown, on a real terminal."""
 
-from __future__ import annotations
-
 import os
 import select
 from types import SimpleNamespace

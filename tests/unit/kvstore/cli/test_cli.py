@@ -1,7 +1,5 @@
 """The command line against a store in memory: what is written where, and every documented exit code."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -11,6 +9,7 @@ import sys
 import time
 from pathlib import Path
 from typing import Any
+lazy import importlib
 
 import click
 import pytest
@@ -349,8 +348,6 @@ def test_wrong_endpoints_of_the_environment_stop_only_who_needs_them(
 
 def test_every_error_class_that_has_a_code_exists() -> None:
     """The table names classes by text; a renamed class would silently lose its code."""
-    import importlib
-
     for name in exit_codes._CODES:
         module, _, kind = name.rpartition(".")
         assert issubclass(getattr(importlib.import_module(module), kind), Exception), name

@@ -1,7 +1,5 @@
 """What people type before they have read anything, against a cluster of real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A path below a folder that the user may not enter is not called missing."""
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -1,7 +1,5 @@
 """What the command line says to whom does not know it yet."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """What a program is told on other systems. They are pretended: the campaign `windows` has a real Python."""
 
-from __future__ import annotations
-
 import os
 import select
 

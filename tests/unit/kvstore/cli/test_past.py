@@ -1,7 +1,5 @@
 """The command line and the past: get --rev and compact."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

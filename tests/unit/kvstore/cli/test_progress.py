@@ -1,7 +1,5 @@
 """What a terminal shows while a command takes long."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """What users have stored stays text on a terminal, and keeps its bytes in a pipe."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

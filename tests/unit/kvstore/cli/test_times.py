@@ -1,7 +1,5 @@
 """Times and durations as people type them: what they mean, and what is refused."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone

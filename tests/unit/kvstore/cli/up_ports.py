@@ -1,7 +1,5 @@
 """Free ports for a cluster of `assent up`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvstore.cli.serve.local_cluster import LocalCluster

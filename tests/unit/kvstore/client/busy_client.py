@@ -4,8 +4,6 @@ events and answers come, and then their connections break.
 The argument names the scene. It says "lives" when it has noticed the end of each connection.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import sys

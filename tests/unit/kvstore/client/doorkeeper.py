@@ -1,7 +1,5 @@
 """Decides who may connect to the encrypted sockets of a test, as a node does. See rfc.zeromq.org/spec/27."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any, Self
 

@@ -5,8 +5,6 @@ all replicas that do not lag. Tests say what happens to the next write frames of
 frame that came (`seen`). There is no consensus here: the test decides who leads, and what is lost.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

@@ -4,8 +4,6 @@ Knows the core's inputs and the protocol. Time passes only in `pass_time`, which
 own deadlines, as a loop would.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from typing import Any, NamedTuple

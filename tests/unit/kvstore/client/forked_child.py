@@ -1,7 +1,5 @@
 """Runs an action in a forked child, and brings back its result."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

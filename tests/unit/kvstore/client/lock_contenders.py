@@ -1,7 +1,5 @@
 """Contenders for locks and what is like them, step by step on a store: no client, no socket, no time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """Members that answer the calls of a client's steps, without a socket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Any
 

@@ -3,8 +3,6 @@
 May know: zmq and the client protocol, nothing of the real node. Each node is a thread; `answer` bends it.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

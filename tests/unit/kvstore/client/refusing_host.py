@@ -4,8 +4,6 @@ It names each code of "destination unreachable" that the client outlived, and tr
 last. A machine may not allow it a network of its own. It says why then.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Played nodes that serve a small snapshot, and that fail as a test tells them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """What a client says of arguments that cannot be right, and where it finds the cluster without any."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 

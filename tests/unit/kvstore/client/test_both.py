@@ -1,7 +1,5 @@
 """The two clients have the same methods: who knows one knows the other."""
 
-from __future__ import annotations
-
 import inspect
 from typing import get_type_hints
 from unittest import mock

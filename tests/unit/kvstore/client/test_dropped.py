@@ -1,7 +1,5 @@
 """A client or a watch to which nothing refers ends, without the garbage collector's help."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

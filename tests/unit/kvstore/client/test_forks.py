@@ -1,7 +1,5 @@
 """A client, and what it holds, in a forked child of the process that made it."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import subprocess

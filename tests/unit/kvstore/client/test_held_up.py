@@ -1,7 +1,5 @@
 """Clients whose thread or loop is held up, by others who compute, who wait or who are told too much."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

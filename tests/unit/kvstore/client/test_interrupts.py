@@ -1,7 +1,5 @@
 """An exception at any line of the client, as a signal handler raises it, ends one call and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import linecache

@@ -1,7 +1,5 @@
 """Clients of a cluster with encrypted connections: what their keys let them do, and what they are told."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import os

@@ -1,7 +1,5 @@
 """Leases of a client: renewed in time and together, and lost no later than the client may say."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """The client and the members: admin requests, nodes that are none, and members that come and go."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """How a request can end without a result: every error is of one of two families, and says which."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

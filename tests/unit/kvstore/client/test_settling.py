@@ -1,7 +1,5 @@
 """After a write with an unknown outcome, the same client's next read shows what is final."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

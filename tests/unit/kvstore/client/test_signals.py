@@ -1,7 +1,5 @@
 """A signal's exit ends the program, a callback's own does not, and neither stops a renewal."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Watches that call a function with each batch: one call after the other, and none lost."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -3,8 +3,6 @@
 A `type: ignore` marks a mistake that it must refuse: one that is not needed is an error, too.
 """
 
-from __future__ import annotations
-
 from asyncio import Future, create_task
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from typing import Any, Protocol, assert_type

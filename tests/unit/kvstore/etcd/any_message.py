@@ -1,7 +1,5 @@
 """Random messages of any kind, and the same messages in Google's protobuf, made from our table."""
 
-from __future__ import annotations
-
 import functools
 from enum import IntEnum
 

@@ -1,7 +1,5 @@
 """A proxy before a cluster in this process, whose methods are called without a server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Frames of HTTP/2 written and read by hand, to say what no well-behaved client says."""
 
-from __future__ import annotations
-
 import functools
 import struct
 from typing import NamedTuple

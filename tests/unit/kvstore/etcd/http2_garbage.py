@@ -1,7 +1,5 @@
 """What a broken client may send in HTTP/2, drawn from a seed: mostly right, and wrong somewhere."""
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore.etcd.http2.connection import (

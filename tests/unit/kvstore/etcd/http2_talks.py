@@ -1,7 +1,5 @@
 """Conversations in HTTP/2, drawn from a seed: with the `h2` package as the client, or with a broken one."""
 
-from __future__ import annotations
-
 from random import Random
 
 import h2.config

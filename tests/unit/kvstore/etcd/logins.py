@@ -1,7 +1,5 @@
 """Users and their logins at a proxy, and further proxies of the same cluster."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

@@ -1,7 +1,5 @@
 """A proxy's server on a real socket: its certificates, and plain clients of it."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Methods without a cluster, and a client of gRPC on the package h2: for tests of what is between the two."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import defaultdict

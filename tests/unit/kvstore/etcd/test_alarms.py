@@ -1,7 +1,5 @@
 """Alarms that clients of etcd activate: all proxies know them, and refuse what they forbid."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """No bound of a proxy belongs to one caller: watches, unread events and unread answers."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The answer "no login is needed" covers no data that is newer, however late a call gets that data."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A proxy that is out of touch with its cluster tells the clients that require a leader, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

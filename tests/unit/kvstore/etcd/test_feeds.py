@@ -1,7 +1,5 @@
 """Short watches of one key are served by a shared watch, and hear exactly what a watch of their own would."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

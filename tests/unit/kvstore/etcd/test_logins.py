@@ -1,7 +1,5 @@
 """Who may call: logins at several proxies, rights that change meanwhile, and proxies that are closed."""
 
-from __future__ import annotations
-
 import asyncio
 from time import monotonic
 

@@ -1,7 +1,5 @@
 """How much memory a proxy takes for a long list, whose client reads it and keeps nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import tracemalloc
 from collections.abc import Awaitable

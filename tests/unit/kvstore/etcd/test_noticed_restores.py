@@ -1,7 +1,5 @@
 """A proxy notices a restore that keeps the cluster's id, and takes nothing else for one."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

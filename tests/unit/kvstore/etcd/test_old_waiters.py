@@ -1,7 +1,5 @@
 """A waiter that remembers a revision from before a restore is not told that nobody is before it."""
 
-from __future__ import annotations
-
 from kvstore.errors import TooLarge
 from kvstore.etcd.errors import COMPACTED
 from kvstore.etcd.proto.messages import RangeRequest, SortOrder, SortTarget

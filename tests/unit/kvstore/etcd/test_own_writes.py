@@ -1,7 +1,5 @@
 """A serializable read has the writes that its proxy has acknowledged, also if the proxy's node lags."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

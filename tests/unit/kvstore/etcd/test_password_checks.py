@@ -1,7 +1,5 @@
 """Logins share hashes, and guesses do not. The tests count hashes, and decide when they end."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

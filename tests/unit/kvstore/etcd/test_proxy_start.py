@@ -1,7 +1,5 @@
 """A proxy that starts before any node answers: what it says to probes, and what becomes of calls."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The callers of a proxy take turns: a client that answers when the test says, and a clock that it moves."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """After a stall, the proxy grants a lock only if the contender still has its key."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A proxy without clients does little, and its next client notices nothing of that."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Passwords and tokens by themselves: what is right, and what somebody else has made."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

@@ -1,7 +1,5 @@
 """Nobody gets a right by a detour: a backup, a second name in a certificate, or a former password."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Creates watches at a proxy, writes keys for them, and reads their events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.etcd.proto.messages import PutRequest, WatchCreateRequest, WatchRequest, WatchResponse

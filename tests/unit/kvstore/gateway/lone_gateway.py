@@ -1,7 +1,5 @@
 """A gateway by itself, whose clients and neighbours a test plays."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

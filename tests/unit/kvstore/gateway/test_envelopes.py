@@ -1,7 +1,5 @@
 """Requests with an envelope: each gets one reply, and limits count for their connection."""
 
-from __future__ import annotations
-
 import pytest
 
 from actors.envelopes import with_envelope

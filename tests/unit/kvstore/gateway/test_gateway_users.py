@@ -1,7 +1,5 @@
 """The gateway of a node whose clients have keys: each request is judged by the key of its client."""
 
-from __future__ import annotations
-
 import logging
 
 import msgpack

@@ -1,7 +1,5 @@
 """A node without keys warns if its etcd proxy ignores the rights of users, and only then."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

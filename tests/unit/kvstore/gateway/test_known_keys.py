@@ -1,7 +1,5 @@
 """The applier tells the gateway which keys are known, and writes what operators did to the audit log."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

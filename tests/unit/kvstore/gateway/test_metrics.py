@@ -1,7 +1,5 @@
 """METRICS: each series changes when that happens which it counts, on every node, and old nodes refuse it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

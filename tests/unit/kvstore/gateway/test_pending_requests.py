@@ -1,7 +1,5 @@
 """The frames that wait at a gateway: each is known by its ticket, and together they are bounded."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.gateway import pending_requests

@@ -1,7 +1,5 @@
 """What a leader adds to the commands of recipes: their time, refusals from a read, and wake-ups."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

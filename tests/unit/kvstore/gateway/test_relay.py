@@ -1,7 +1,5 @@
 """Channels at whole nodes in memory: one hop, no retry, no silent gap, and a bound on all that waits."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Small answers that a client does not read are bounded, in JSON, in binary and through a relay."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

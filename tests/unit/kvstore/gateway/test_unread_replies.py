@@ -1,7 +1,5 @@
 """A client that does not read gets a bounded lot, one that confirms gets all it asks for."""
 
-from __future__ import annotations
-
 from kvstore.gateway.callers import Caller, Tenant
 from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES, SILENT_SECONDS, UnreadReplies
 

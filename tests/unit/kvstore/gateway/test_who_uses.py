@@ -1,7 +1,5 @@
 """What a node makes of names, samples and subscriptions, whatever a client sends."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """Clients in other languages: a wrong type is named, and the numbers of a node fit into a float."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

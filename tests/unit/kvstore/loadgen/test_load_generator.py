@@ -4,8 +4,6 @@ The nodes here speak the client protocol over a real ROUTER and keep the promise
 bends one of them.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

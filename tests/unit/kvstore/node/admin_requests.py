@@ -1,7 +1,5 @@
 """Every admin request, for the tests of who may make it."""
 
-from __future__ import annotations
-
 from kvstore.protocol import admin
 
 # Each is refused for another reason, or is fulfilled already.

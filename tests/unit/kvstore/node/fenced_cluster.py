@@ -1,7 +1,5 @@
 """A cluster in memory in which the state of one node can be made wrong."""
 
-from __future__ import annotations
-
 from zlib import crc32
 
 from kvstore import protocol

@@ -1,6 +1,4 @@
 """The fewest settings with which a node starts."""
 
-from __future__ import annotations
-
 CLUSTER = "n1=tcp://127.0.0.1:7101,n2=tcp://127.0.0.1:7102,n3=tcp://127.0.0.1:7103"
 ENOUGH = {"name": "n1", "data_dir": "data/n1", "cluster": CLUSTER}

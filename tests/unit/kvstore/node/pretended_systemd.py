@@ -1,7 +1,5 @@
 """Stands for systemd at the socket that it gives to a service, and keeps what it is told."""
 
-from __future__ import annotations
-
 import socket
 from types import TracebackType
 

@@ -1,7 +1,5 @@
 """A cluster in memory that takes snapshots often, and the parts of its nodes."""
 
-from __future__ import annotations
-
 from kvstore import protocol
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.applier.applier_actor import ApplierActor

@@ -1,7 +1,5 @@
 """Reads a snapshot from a cluster in memory, request by request."""
 
-from __future__ import annotations
-
 from typing import Any
 from zlib import crc32
 

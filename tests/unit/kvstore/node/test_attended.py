@@ -1,7 +1,5 @@
 """A store's applier says whether anybody reads or watches there: while nobody does, entries may gather."""
 
-from __future__ import annotations
-
 from kvstore import protocol
 from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.state_machine import StoreMachine

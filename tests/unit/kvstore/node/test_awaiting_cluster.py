@@ -1,7 +1,5 @@
 """The waiting room: a node without a cluster keeps nothing, and comes to one cluster at most."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgpack

@@ -1,7 +1,5 @@
 """What a node begins with when it has a data directory: from its identity, damaged or not."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from contextlib import AbstractContextManager, closing, nullcontext

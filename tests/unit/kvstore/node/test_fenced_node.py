@@ -1,7 +1,5 @@
 """A node whose state is wrong, among whole nodes: what its clients, its watchers and the others see."""
 
-from __future__ import annotations
-
 import pytest
 
 import kvstore.node.wiring

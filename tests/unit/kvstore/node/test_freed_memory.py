@@ -1,7 +1,5 @@
 """Memory that a node has freed, and that its C library keeps, is no reason to refuse puts."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Times, authors and kept paths in whole nodes, with a clock that the test moves."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

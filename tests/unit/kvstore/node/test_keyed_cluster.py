@@ -3,8 +3,6 @@
 The clients send frames of their own making, with nothing of the library.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from actors.memory_transport import MemoryFrame

@@ -1,8 +1,6 @@
 """Members that lost their disks and come back with the same names: they must not begin an empty cluster.
 A new cluster must begin as fast as ever."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

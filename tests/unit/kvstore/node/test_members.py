@@ -1,7 +1,5 @@
 """Changes of membership and leadership as a client asks for them: whole nodes on a network of memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

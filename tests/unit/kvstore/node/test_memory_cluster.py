@@ -1,7 +1,5 @@
 """Production actors, unchanged, on a clock, a network and disks that are not real."""
 
-from __future__ import annotations
-
 import pytest
 
 from actors import Address

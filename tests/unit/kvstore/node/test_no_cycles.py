@@ -1,8 +1,6 @@
 """A node never looks for garbage that is old (kvstore/process/memory.py): what it drops must be part of
 no cycle."""
 
-from __future__ import annotations
-
 import gc
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """Who may connect to a node with keys, and how it takes those of a changed file."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -1,7 +1,5 @@
 """Ports that a node may not get back when it is started again."""
 
-from __future__ import annotations
-
 import logging
 import socket
 

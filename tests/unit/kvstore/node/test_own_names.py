@@ -1,7 +1,5 @@
 """A node whose own name is known a moment after its start, without a name service or a clock."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from pathlib import Path

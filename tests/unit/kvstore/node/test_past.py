@@ -1,7 +1,5 @@
 """A node does not serve its past, after a restart or a rebuild."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

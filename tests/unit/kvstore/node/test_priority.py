@@ -1,7 +1,5 @@
 """The setting `priority` in whole nodes: who never leads, and who tends to."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

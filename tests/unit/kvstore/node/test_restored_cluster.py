@@ -1,7 +1,5 @@
 """A cluster that begins with a snapshot: its log has nothing before it, and who joins is sent it whole."""
 
-from __future__ import annotations
-
 from kvstore import protocol
 from kvstore.protocol.admin import AddMember
 from raft.core.entries import HardState

@@ -1,7 +1,5 @@
 """What a node gives the processes beside it: a private key, no needless --insecure, and none of its locks."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

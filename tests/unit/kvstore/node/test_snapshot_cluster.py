@@ -1,7 +1,5 @@
 """Whole nodes that take, send and install snapshots while clients write: production actors in memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """A client of frames reads a snapshot of a whole cluster in memory: the moment, the bounds, and garbage."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

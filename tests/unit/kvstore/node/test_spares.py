@@ -1,7 +1,5 @@
 """A spare takes the place of a voter that stays silent: whole nodes on a network of memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

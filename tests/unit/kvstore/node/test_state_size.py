@@ -1,7 +1,5 @@
 """A store of large values takes no snapshot that would only copy its log."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.node.store_applier import LARGE_RECORD_BYTES

@@ -1,7 +1,5 @@
 """A node in surroundings that are unusual and legitimate: it serves there as anywhere else."""
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

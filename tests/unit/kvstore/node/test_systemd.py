@@ -1,7 +1,5 @@
 """What a node tells systemd, at a socket of the test's own."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

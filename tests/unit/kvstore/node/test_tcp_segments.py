@@ -1,7 +1,5 @@
 """How many packets a machine has sent, and how many again: as Linux counts them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

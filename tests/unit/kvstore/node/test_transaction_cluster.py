@@ -1,7 +1,5 @@
 """Transactions of whole nodes: through failover, read on any of them, and told to watchers as one."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """Users on whole nodes: all of them refuse the same writes, whether they had the log or a snapshot."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

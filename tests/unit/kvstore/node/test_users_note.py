@@ -1,7 +1,5 @@
 """A node tells the revision of the users before its events, so that a proxy need not ask for it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """What a status tells of the process of its node, and what that costs."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 python -m tests.unit.kvstore.node.without_netlink COMMAND ARGUMENT …
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """The passwords that come from etcd. Versions of bcrypt differ in what they do with long and broken input."""
 
-from __future__ import annotations
-
 import bcrypt
 import pytest
 

@@ -1,7 +1,5 @@
 """How many connections a node takes under which limit of open files."""
 
-from __future__ import annotations
-
 import logging
 import resource
 

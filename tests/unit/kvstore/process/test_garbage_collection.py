@@ -1,7 +1,5 @@
 """A look for garbage is a pause of the whole node, as long as what it looks at."""
 
-from __future__ import annotations
-
 import gc
 from collections import deque
 from collections.abc import Iterator

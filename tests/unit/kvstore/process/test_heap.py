@@ -1,7 +1,5 @@
 """When the pages of a store that has shrunk are returned in steps, in place of one long malloc_trim()."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Which memory of a process is to lie in large pages."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

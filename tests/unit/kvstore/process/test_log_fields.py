@@ -1,7 +1,5 @@
 """Whatever an argument of a log line contains, it sets no field, in the text and in the JSON format."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Whether SIGHUP stops a program. cli/test_node.py sends signals to real nodes."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

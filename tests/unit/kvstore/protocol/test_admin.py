@@ -1,7 +1,5 @@
 """Bodies of admin requests and their answers: what goes in comes out, and nothing else gets in."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The frames of channels: what is encoded is decoded, and anything else is only malformed."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """Frames, bodies and topics: what is encoded is decoded, and nothing foreign gets through or costs much."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import msgpack

@@ -1,7 +1,5 @@
 """The commands of recipes: each encoding is known, and none does harm. ASSENT_FUZZ_SECONDS runs longer."""
 
-from __future__ import annotations
-
 import os
 from random import Random
 

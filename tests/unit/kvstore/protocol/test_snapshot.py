@@ -1,7 +1,5 @@
 """Bodies of SNAPSHOT requests and their results: what goes in comes out, and nothing else gets in."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

@@ -1,7 +1,5 @@
 """Bodies of transactions: every limit, every malformed one, and none that does harm before it is refused."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ msgpack makes room for as many items as an array claims to have; and there may b
 the one before.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import subprocess

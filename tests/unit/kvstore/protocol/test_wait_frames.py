@@ -1,7 +1,5 @@
 """TURN, PLACE and WAIT: bad input is refused, and changes nothing. ASSENT_FUZZ_SECONDS runs longer."""
 
-from __future__ import annotations
-
 import os
 from random import Random
 

@@ -1,7 +1,5 @@
 """Both clients, before a cluster whose leader and losses the tests decide."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 import pytest

@@ -4,13 +4,12 @@
 loop, and blocks until the result is there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading
 from contextlib import contextmanager
 from types import SimpleNamespace
+lazy from concurrent.futures import Future
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.ops.paths import bare_name
@@ -94,7 +93,6 @@ class EitherClient:
 
 
 def in_thread(function, *arguments, **options):
-    from concurrent.futures import Future
 
     future = Future()
 

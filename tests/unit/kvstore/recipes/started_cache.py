@@ -1,7 +1,5 @@
 """Starts a cache with either client, and waits until it has caught up."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 from kvstore.recipes import Cache

@@ -1,7 +1,5 @@
 """Lets contenders take steps in random order."""
 
-from __future__ import annotations
-
 from kvstore.base.codes import PLACE, WAIT
 from kvstore.client.steps import Ask, Change
 

@@ -1,7 +1,5 @@
 """A path without its first slash is refused where keys are spelled like it, by everything that takes one."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 

@@ -1,7 +1,5 @@
 """What several clients wait for: that others are ready, or that all of them are."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from functools import partial

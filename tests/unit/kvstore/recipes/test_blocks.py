@@ -1,7 +1,5 @@
 """Requests begin and end their blocks in any thread or task, and the store always has just their places."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import queue

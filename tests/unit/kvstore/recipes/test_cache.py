@@ -1,7 +1,5 @@
 """A cache is a prefix of the store's history at all times, and ends up with all of it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

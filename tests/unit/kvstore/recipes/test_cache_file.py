@@ -1,7 +1,5 @@
 """A cache that keeps its state in a file, and starts from it during an outage."""
 
-from __future__ import annotations
-
 import errno
 import math
 import os
@@ -23,6 +21,7 @@ from tests.harness.waiting import wait_for
 from tests.unit.kvstore.client.fake_server import FakeCluster
 from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS
 from tests.unit.kvstore.recipes.started_cache import caught_up, started
+lazy from tests.harness.client_world import new_world
 
 GOLDEN = Path(__file__).parents[3] / "promises/golden"
 GOLDEN_TIME = 1_790_000_000.0
@@ -259,7 +258,6 @@ def test_a_key_that_an_older_cluster_never_had_is_a_loss(writer, file, caplog):
 
 @pytest.mark.posix
 def test_a_running_cache_keeps_its_last_state_when_the_store_is_replaced(file, monkeypatch, caplog):
-    from tests.harness.client_world import new_world  # which has a whole node
 
     async def on_loop(step):  # the world has no threads
         return step.function()

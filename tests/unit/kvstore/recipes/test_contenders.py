@@ -1,7 +1,5 @@
 """An outage ends no wait, repeats no finished job, and lets no worker overtake its own run."""
 
-from __future__ import annotations
-
 import sys
 import threading
 

@@ -1,7 +1,5 @@
 """A number that many change: no change is lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.errors import TooLarge

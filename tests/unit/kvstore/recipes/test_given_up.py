@@ -3,8 +3,6 @@
 No lease runs out in this cluster. So each one outlives its holder's trust, and only a revocation ends it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What a newcomer tries first: `async with`, durations with units, loops over results, and print()."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from datetime import timedelta

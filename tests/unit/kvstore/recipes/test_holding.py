@@ -1,7 +1,5 @@
 """What holds for every recipe that has holders, shown with a semaphore: blocks, decorators, losses."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """An exception at the beginning or the end of a block, as from a signal's handler, leaves nothing held."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

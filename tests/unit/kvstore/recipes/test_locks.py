@@ -1,7 +1,5 @@
 """Locks with readers and writers: who holds them together, who waits for whom, and how many wake."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client import HeldByAnother

@@ -1,7 +1,5 @@
 """A program learns of each loss: from its callbacks, from the log, and when it asks."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Keys below the name of a lock or a recipe that are no contenders hold up nobody, and hide nobody."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

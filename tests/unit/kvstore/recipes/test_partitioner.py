@@ -1,7 +1,5 @@
 """Partitions and their owners: never two, soon none without one, and few that move."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import random

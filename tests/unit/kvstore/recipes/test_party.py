@@ -1,7 +1,5 @@
 """Who is there: members that join, leave and are lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client import NotHeld

@@ -1,7 +1,5 @@
 """A queue of jobs: their order, who gets which, and what becomes of a job whose worker failed."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """How long the oldest job has waited, and counts that leap over the names of a long queue."""
 
-from __future__ import annotations
-
 import random
 from contextlib import ExitStack, suppress
 from dataclasses import asdict

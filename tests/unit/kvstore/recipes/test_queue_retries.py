@@ -1,7 +1,5 @@
 """Jobs that wait, fail and die, by a clock that the test moves."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

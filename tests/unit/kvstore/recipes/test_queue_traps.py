@@ -1,7 +1,5 @@
 """The moments at which a worker's own steps could cost it a job, or a job an attempt."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.recipes.queue import Queue

@@ -1,7 +1,5 @@
 """Finding queues, and retrying dead jobs while workers and other operators act."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Queue.work() with both clients: slots, outcomes, losses, outages and the drain."""
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import queue as queues

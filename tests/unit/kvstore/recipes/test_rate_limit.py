@@ -1,7 +1,5 @@
 """A limit for how often something begins: its key and its arguments. `promises/` tests many callers."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import time

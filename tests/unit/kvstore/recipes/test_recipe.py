@@ -1,7 +1,5 @@
 """One class serves both clients: what each of them gets from a recipe."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Services: an instance can be found while it lives and is healthy, and again after a lost lease."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Typed settings: a reader sees one valid model of one revision, whatever is written."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager
 from datetime import time

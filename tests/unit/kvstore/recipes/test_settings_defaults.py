@@ -1,7 +1,5 @@
 """A key changes only the field that it names, and a blank value becomes no word."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 

@@ -1,7 +1,5 @@
 """From keys to fields: a key means what a variable of the environment means, and an import comes back."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

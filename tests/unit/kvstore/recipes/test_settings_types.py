@@ -1,7 +1,8 @@
 """Types as Python 3.15 writes them, and keys in another spelling."""
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, ClassVar, TypedDict
+from typing import ClassVar, TypedDict
+lazy from ssl import SSLContext
 
 import pydantic
 import pytest
@@ -11,9 +12,6 @@ from pydantic_settings import BaseSettings
 from kvstore.recipes.settings import _maker
 from kvstore.recipes.settings_errors import KeysConflict
 from kvstore.recipes.settings_fields import ModelInput
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 type Maybe[T] = T | None
 type Same[T] = T

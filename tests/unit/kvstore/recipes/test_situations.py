@@ -6,8 +6,6 @@ Each use of a recipe with holders has a token that no other use may have. The ot
 store, and no use may be lost or count twice.
 """
 
-from __future__ import annotations
-
 import threading
 from contextlib import contextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Clients that name different sizes for one recipe: the later one is refused, and the others go on."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client import HeldByAnother

@@ -1,7 +1,5 @@
 """Who has its turn when, step by step on a store, while contenders come and end at random. No time passes."""
 
-from __future__ import annotations
-
 import math
 import random
 from functools import partial

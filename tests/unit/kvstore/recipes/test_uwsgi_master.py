@@ -1,7 +1,5 @@
 """In uWSGI's master, caches and schedules start no thread. The campaign `servers` tries the real one."""
 
-from __future__ import annotations
-
 import os
 import sys
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A wait fails if an outage takes another hold of its caller. No other loss ends a wait."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack, nullcontext, suppress
 

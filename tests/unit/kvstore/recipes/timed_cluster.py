@@ -1,7 +1,5 @@
 """A fake cluster whose leader tells the time, and clocks that a test moves."""
 
-from __future__ import annotations
-
 import time
 
 from kvstore.recipes.schedules import cluster_clock

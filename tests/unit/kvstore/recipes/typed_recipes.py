@@ -1,7 +1,5 @@
 """What a type checker knows of recipes: `mypy --strict` checks this file, and runs nothing."""
 
-from __future__ import annotations
-
 from asyncio import Future, create_task
 from collections.abc import AsyncIterator
 from datetime import timedelta

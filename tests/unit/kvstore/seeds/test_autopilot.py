@@ -1,7 +1,5 @@
 """Why a leader lets a node wait."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.protocol.admin import join_address

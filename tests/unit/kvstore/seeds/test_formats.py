@@ -1,7 +1,5 @@
 """The members' notes, and what nodes say to each other: any text and any fields."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

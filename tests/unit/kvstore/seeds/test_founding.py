@@ -1,7 +1,5 @@
 """The decisions of empty nodes, on words that come late, twice or never, and on disks that are exchanged."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A node with seeds asks for no rebuild while it may have the only copy of some writes."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

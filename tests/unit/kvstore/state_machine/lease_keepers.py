@@ -1,7 +1,5 @@
 """The keepers of several nodes' leases around one log, with a time that the test moves on."""
 
-from __future__ import annotations
-
 import random
 from math import inf
 

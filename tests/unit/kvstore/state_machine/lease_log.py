@@ -1,7 +1,5 @@
 """A log with leases, and the leader's ticks in it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import protocol

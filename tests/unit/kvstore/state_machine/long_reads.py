@@ -1,7 +1,5 @@
 """Reads that the state machine answers in several pieces."""
 
-from __future__ import annotations
-
 import msgpack
 
 from kvstore.state_machine.state_machine import StoreMachine

@@ -1,7 +1,5 @@
 """A state machine and the log that drives it, for the tests of both."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

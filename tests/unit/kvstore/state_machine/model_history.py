@@ -3,8 +3,6 @@
 They have a table of their own, because their machine follows the new rules, and goes through restores.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """All kinds of operations there are, for tests that play them: whatever module of the table they are in."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.unit.kvstore.state_machine import model_leases, model_reads, model_users

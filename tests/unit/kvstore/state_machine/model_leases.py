@@ -1,7 +1,5 @@
 """Leases, as clients use them and as leaders end them: kinds of the table in model_operations.py."""
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore import protocol

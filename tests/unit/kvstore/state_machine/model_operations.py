@@ -7,8 +7,6 @@ operation, teach it to plain_model.py and write one more function under `@kind`,
 model_kinds.py names: the log that the kinds write is also the one that tests of determinism replay.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """Reads that can be asked of the state machine: kinds of the table in model_operations.py."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

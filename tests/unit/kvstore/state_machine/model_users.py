@@ -1,7 +1,5 @@
 """Users that come, change and go, and what they ask: kinds of the table in model_operations.py."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -4,8 +4,6 @@ A kept path is only a floor here: what it holds is looked up in the list of all 
 the production code but the numbers of the protocol.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

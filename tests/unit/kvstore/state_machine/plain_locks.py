@@ -1,7 +1,5 @@
 """What the read TURN ought to answer, from all records of a store. Shares no code with the product."""
 
-from __future__ import annotations
-
 WAITING, HELD, GONE = range(3)
 PLAIN, READER, WRITER = range(3)
 FOLDERS = b"/", b"/read/", b"/write/"

@@ -6,8 +6,6 @@ without their text. A new operation is one function more in `_writes` or `_reads
 next revision, and by raising Refused leaves no trace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

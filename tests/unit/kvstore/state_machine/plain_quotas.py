@@ -3,8 +3,6 @@
 A change gives a key a value and a lease, or deletes it for None. The rules hold from cluster version 4 on.
 """
 
-from __future__ import annotations
-
 LOCK_VALUE_BYTES = 256
 
 

@@ -3,8 +3,6 @@
 Knows the numbers of the protocol; compares and operations come as lists, nested transactions in them, too.
 """
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

@@ -3,8 +3,6 @@
 Knows the numbers of the protocol. Commands and reads come as lists, nested transactions in them, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """State machines that random commands fill, and their copies from snapshots."""
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore import protocol

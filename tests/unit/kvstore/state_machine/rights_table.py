@@ -1,7 +1,5 @@
 """Every operation of the store, and the users that may do it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

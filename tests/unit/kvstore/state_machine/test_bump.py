@@ -1,7 +1,5 @@
 """RAISE_REVISION: a store goes on above the revisions of another one, which it replaces."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import errors, protocol

@@ -1,7 +1,5 @@
 """Keys as paths: `/`-separated names, children found by leaps, in steps, at any revision that is kept."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """No body whatsoever makes a node raise, or two nodes differ."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import msgpack

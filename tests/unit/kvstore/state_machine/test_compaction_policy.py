@@ -1,7 +1,5 @@
 """The policy of compaction: what is kept at least, what is not worth a command, whose clock counts."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given

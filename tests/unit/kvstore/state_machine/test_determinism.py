@@ -4,8 +4,6 @@ The logs are those which the kinds of model_operations.py write: every command t
 included. After every entry the results, the fingerprint and the digest of all replicated state are compared.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Who may do what: every operation against every right, and the ways around a right that others left open."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An outage does not use up a lease, holders get a grace after it, and graces do not add up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

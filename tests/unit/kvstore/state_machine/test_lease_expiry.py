@@ -1,7 +1,5 @@
 """Who says when a lease has ended: never too early, whoever leads, and late by a bounded time."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import inf
 

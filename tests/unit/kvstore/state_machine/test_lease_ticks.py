@@ -1,7 +1,5 @@
 """What a tick of the leader tells: what time it is, and since when the leader has which renewals."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """Leases: granted, renewed and ended by the log alone; never early, and the same on every node."""
 
-from __future__ import annotations
-
 import random
 
 import msgpack

@@ -1,7 +1,5 @@
 """The rules of release 0.3: the switch, quotas, limits, reserves, and who holds what."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

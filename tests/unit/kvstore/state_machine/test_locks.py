@@ -3,8 +3,6 @@
 Times are not measured here: how many commands, and how many bytes, come between two questions is counted.
 """
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """A revision that changed very many keys is read from the history step by step, as if in one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

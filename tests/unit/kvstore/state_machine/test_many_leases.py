@@ -1,7 +1,5 @@
 """Millions of leases, at a small size: no step looks at all, and those of keys delay no lock."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

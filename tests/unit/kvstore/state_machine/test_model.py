@@ -1,7 +1,5 @@
 """The state machine against a plain model that keeps every revision whole: any operations, in any order."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs of plain puts have the effect that each has by itself, and cost half of it."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

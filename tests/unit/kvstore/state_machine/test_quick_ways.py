@@ -1,7 +1,5 @@
 """Each quick way accepts only what the general way accepts, and gives the same bytes and the same state."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

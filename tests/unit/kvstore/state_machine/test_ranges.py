@@ -1,7 +1,5 @@
 """Ranges that are read in steps: the same answer as in one go, whatever others do in between."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import msgpack

@@ -1,7 +1,5 @@
 """What the rights of a user cover, against a plain look at each key; and what a refusal says."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import msgpack

@@ -1,7 +1,5 @@
 """Exactly once: a sequence has one result forever, or is refused loudly (dissertation 6.3)."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import msgpack

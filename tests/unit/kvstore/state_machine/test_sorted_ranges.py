@@ -1,7 +1,5 @@
 """The long form of RANGE: what is chosen and in which order, and what it may cost. Facts of etcd's Range."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 
 import msgpack

@@ -1,7 +1,5 @@
 """The machine: same log, same bytes; and a retry is never a second write."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

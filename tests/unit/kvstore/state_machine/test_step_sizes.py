@@ -1,7 +1,5 @@
 """No single step of a node is long, however large what it is about: what is done is counted, not seconds."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Collection, Iterator

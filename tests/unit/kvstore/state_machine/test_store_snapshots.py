@@ -1,7 +1,5 @@
 """Snapshots of the store: of one moment while writes go on, the same everywhere, with all that decides."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

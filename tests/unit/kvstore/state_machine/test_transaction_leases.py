@@ -1,7 +1,5 @@
 """Transactions and leases: what a put in one attaches and detaches, and when it must not be done at all."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

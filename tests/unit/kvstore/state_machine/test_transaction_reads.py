@@ -1,7 +1,5 @@
 """Transactions that only read: answers as through the log, of one revision however long they take."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

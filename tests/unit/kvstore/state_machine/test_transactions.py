@@ -1,7 +1,5 @@
 """Transactions, one fact of the store's semantics after the other. How bodies are checked is tested apart."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

@@ -1,7 +1,5 @@
 """The table of users: what each change does, and that it is the same after a restored snapshot."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

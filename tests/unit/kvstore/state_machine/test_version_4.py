@@ -1,7 +1,5 @@
 """What cluster version 4 brings to the store: pins, delayed bounds, archives, and claims in a full path."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

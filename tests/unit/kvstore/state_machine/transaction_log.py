@@ -1,7 +1,5 @@
 """Transactions written down shortly, for the tests of all that has to do with them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A log whose users are changed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore.base.codes import ADD_USER, GRANT, OK, TREE

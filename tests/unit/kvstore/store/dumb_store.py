@@ -1,7 +1,5 @@
 """What a store ought to be, with no thought for time or memory: the whole content at each revision."""
 
-from __future__ import annotations
-
 from kvstore.protocol import EVENT_DELETE, EVENT_PUT, Event, KeyValue
 
 

@@ -1,7 +1,5 @@
 """The checksum of a store whose revisions and leases have more than 32 bits."""
 
-from __future__ import annotations
-
 import zlib
 
 from kvstore.store import checksums, store

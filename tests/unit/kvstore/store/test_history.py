@@ -1,7 +1,5 @@
 """What happened: exact from the compacted revision on, Compacted before it, empty in the future."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

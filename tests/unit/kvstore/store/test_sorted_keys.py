@@ -1,7 +1,5 @@
 """Keys that come in order are laid out as the library lays them out itself."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The store against the facts of the etcd v3 data model, and against a plain model of it."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A store is the same again in whatever parts its versions come."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

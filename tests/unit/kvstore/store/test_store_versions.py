@@ -1,7 +1,5 @@
 """The store at past revisions, and what compaction leaves of it: against facts, and against a dumb store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Key files: they say what is wrong with them, and never what is secret in them."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import hashlib

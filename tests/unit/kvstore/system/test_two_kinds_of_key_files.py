@@ -1,7 +1,5 @@
 """The key files of the library and of the service: each reader knows the other's, and shows no secret."""
 
-from __future__ import annotations
-
 import base64
 import traceback
 

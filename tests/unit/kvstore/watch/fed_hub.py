@@ -1,7 +1,5 @@
 """A watch hub with the store that feeds it, and what it publishes."""
 
-from __future__ import annotations
-
 from kvstore.protocol import Event, prefix_range, watch
 from kvstore.protocol.watch import StreamHeader, stream_topic
 from kvstore.store.store import Store

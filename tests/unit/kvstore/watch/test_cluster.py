@@ -3,8 +3,6 @@
 And what watchers hear of a leader that is cut off.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

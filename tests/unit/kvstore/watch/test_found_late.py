@@ -3,8 +3,6 @@
 Each goes all the way: a client's watch, a node's watch hub and history, and a state machine between them.
 """
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

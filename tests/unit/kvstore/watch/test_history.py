@@ -1,7 +1,5 @@
 """History and stream together: a watcher misses nothing and sees nothing twice."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """What is published to whom: contiguous, atomic, never ahead of its events."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given, settings

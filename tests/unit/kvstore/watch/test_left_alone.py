@@ -1,7 +1,5 @@
 """Watchers of a node that is told nothing any more: cut off from its cluster, or removed while away."""
 
-from __future__ import annotations
-
 import pytest
 
 from actors.memory_transport import MemoryFrame

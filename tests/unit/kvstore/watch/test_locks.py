@@ -1,7 +1,5 @@
 """The cached lines of locks against a plain model: the store changes, and waiters come and go."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from random import Random

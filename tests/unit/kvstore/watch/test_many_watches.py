@@ -1,7 +1,5 @@
 """A client with very many watches, or one that was paused, stays at its node and catches up there."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

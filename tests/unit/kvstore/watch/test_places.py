@@ -1,7 +1,5 @@
 """The cached lines of slots and of workers against the plain walk, and what a long line costs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """Watches with the record before each event, with filters, and with progress when it is asked for."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

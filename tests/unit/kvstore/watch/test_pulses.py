@@ -1,7 +1,5 @@
 """A pulse says what the heartbeats of its streams would have said, and only to their subscriber."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgpack

@@ -1,7 +1,5 @@
 """Watches beyond the bound of a node: they go elsewhere, or end with a reason, and never fall silent."""
 
-from __future__ import annotations
-
 from kvstore import errors
 from kvstore.client.engine.watches import Phase
 from kvstore.watch.hub import WatchHub

@@ -1,7 +1,5 @@
 """Who may subscribe to what: nobody hears of a key that it may not read."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

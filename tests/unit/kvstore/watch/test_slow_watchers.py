@@ -1,7 +1,5 @@
 """What a watcher that does not read costs a node: a bound in messages, one in bytes, and its connection."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

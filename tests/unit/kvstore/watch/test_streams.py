@@ -1,7 +1,5 @@
 """What is held for a moment so that many subscribers get it in one message: when, in what order, how much."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Who is interested in a key, and what it costs to find out, whatever others subscribe to."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

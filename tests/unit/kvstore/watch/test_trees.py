@@ -1,7 +1,5 @@
 """Streams of trees: "/a" and all keys below it, and nothing of "/a-b", which lies between both."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

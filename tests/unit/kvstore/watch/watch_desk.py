@@ -3,8 +3,6 @@
 Every turn carries everything both ways, except what the test has said is lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgpack

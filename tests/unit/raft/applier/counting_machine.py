@@ -1,7 +1,5 @@
 """A state machine that counts, and an announcer, for tests of the applier."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from raft.actor_messages import Committed

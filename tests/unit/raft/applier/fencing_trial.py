@@ -1,7 +1,5 @@
 """Replicas whose states are compared, of which one is made wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from raft.core.errors import StateDamaged

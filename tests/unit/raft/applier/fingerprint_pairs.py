@@ -1,7 +1,5 @@
 """Indexes with their fingerprints, in the form in which nodes exchange them."""
 
-from __future__ import annotations
-
 import struct
 
 

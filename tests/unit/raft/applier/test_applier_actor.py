@@ -1,7 +1,5 @@
 """The applier, alone with a machine that counts: order, no repetition, reads that wait for their index."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

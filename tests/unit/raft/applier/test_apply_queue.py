@@ -1,7 +1,5 @@
 """Commands that take long: a turn of the applier ends in time, and what waits is bounded and in order."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A false verdict is an outage, so most of it is about what must not be one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 

@@ -1,7 +1,5 @@
 """A replica whose state is wrong stops using it: when states are compared, what a fenced one still does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What the leader's machine wants by itself is proposed: on the leader alone, and within bounds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

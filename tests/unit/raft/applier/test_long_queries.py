@@ -1,7 +1,5 @@
 """Reads that take many steps: between two turns of them everything else has its turn, and all is bounded."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

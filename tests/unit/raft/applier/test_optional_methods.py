@@ -1,7 +1,5 @@
 """Optional methods of a state machine are found with and without BaseStateMachine; no default is called."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Which forwarded commands reach the machine. All replicas must decide that alike."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """What tests of membership changes have in common: asking for one, and what a refusal says."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.changes import Change, target_of

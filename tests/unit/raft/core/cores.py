@@ -1,7 +1,5 @@
 """Single cores in the situations that tests begin with, got there by messages alone."""
 
-from __future__ import annotations
-
 from raft.core import Core
 from raft.core.entries import HardState
 from raft.core.messages import AppendEntries, AppendResponse, Heartbeat, VoteResponse

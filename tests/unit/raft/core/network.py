@@ -7,8 +7,6 @@ The cores have storage ids and labels. Those of a network with empty disks found
 names. Cores that begin with a log, or alone, know all ids beforehand, as nodes with seeds do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

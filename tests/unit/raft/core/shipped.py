@@ -1,7 +1,5 @@
 """Cores as both products build them: with a storage id and a right, and with a label on each message."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from zlib import crc32
 

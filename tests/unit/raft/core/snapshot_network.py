@@ -4,8 +4,6 @@ The disks are the storage that works in memory. Snapshots and restoring happen w
 once; chunks are mail like any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raft.core import Core

@@ -1,7 +1,5 @@
 """A node without data asks the other members before it takes part."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core, Role

@@ -1,7 +1,5 @@
 """What is committed, when, and in which order it is given out to be applied (Raft §5.3, §5.4)."""
 
-from __future__ import annotations
-
 from raft.core.entries import Entry, HardState
 from raft.core.messages import AppendEntries, AppendResponse, VoteResponse
 from raft.core.raft_config import RaftConfig

@@ -1,7 +1,5 @@
 """A follower that has committed entries 1 to 4 meets a leader that lacks some of them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.messages import (

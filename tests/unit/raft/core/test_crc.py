@@ -1,7 +1,5 @@
 """The checksum of joined data is that of the data itself."""
 
-from __future__ import annotations
-
 from random import Random
 from zlib import crc32
 

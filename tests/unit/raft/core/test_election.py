@@ -1,7 +1,5 @@
 """Elections, terms and votes: the rules of the paper, and the bugs that others had with them."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

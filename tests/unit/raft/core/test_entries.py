@@ -1,7 +1,5 @@
 """Runs of entries as bytes: what goes in comes out, and nothing else gets in."""
 
-from __future__ import annotations
-
 import gc
 import struct
 import tracemalloc

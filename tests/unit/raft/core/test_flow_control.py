@@ -1,7 +1,5 @@
 """What may be under way to a peer, and what becomes of it when the peer is away (dissertation 10.2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

@@ -1,7 +1,5 @@
 """Foundings that rival each other, and how a newcomer's storage id gets into the log."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Role

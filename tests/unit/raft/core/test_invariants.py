@@ -1,7 +1,5 @@
 """The checks themselves: each fact that they guard is broken here once, and must be found."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import fields
 
@@ -290,7 +288,7 @@ def test_facts_are_those_of_the_core() -> None:
 def test_the_bounds_of_a_configuration_are_checked() -> None:
     for field in fields(RaftConfig):
         may_be_zero = ("incarnation", "priority", "trailing_entries")
-        if field.type != "bool" and field.name not in may_be_zero:
+        if field.type is not bool and field.name not in may_be_zero:
             with pytest.raises(ValueError, match=field.name):
                 RaftConfig(**{field.name: 0})
     for incarnation in (-1, 1 << 31):

@@ -1,7 +1,5 @@
 """Who joins: learners that catch up, voters to be, replacements, and nodes that wait (dissertation 4.2.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.changes import Change, target_of

@@ -1,7 +1,5 @@
 """Joint configurations at work: both majorities, and the way out (Raft §6, dissertation 4.3)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

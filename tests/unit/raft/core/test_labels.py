@@ -1,7 +1,5 @@
 """Labels of frames and marks of configurations: how they are written, and what release 0.5 makes of them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

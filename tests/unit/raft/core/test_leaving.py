@@ -1,7 +1,5 @@
 """Who leaves: leaders, and nodes that do not know it yet (dissertation 4.2.2, 4.2.3)."""
 
-from __future__ import annotations
-
 from raft.core.membership import Configuration
 from raft.core.messages import (
     AppendEntries,

@@ -1,7 +1,5 @@
 """The log in memory: terms, ranges, comparison, truncation, and how far it is durable."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.log import ENTRY_OVERHEAD_BYTES, Log

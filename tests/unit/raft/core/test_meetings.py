@@ -4,8 +4,6 @@ Names are long, numbers are large, and each message has its own copies of them, 
 shares short names and small numbers, which would hide a comparison by identity.
 """
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """Configurations by themselves: what makes sense, their bytes, and majorities that share a node."""
 
-from __future__ import annotations
-
 import json
 from itertools import combinations
 

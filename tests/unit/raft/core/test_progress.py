@@ -1,7 +1,5 @@
 """What a leader keeps of a peer: the state machine alone, then at work in a leader (dissertation 10.2)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.entries import SnapshotMeta

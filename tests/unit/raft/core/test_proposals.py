@@ -1,7 +1,5 @@
 """Who takes proposals, and how many bytes of them may be under way."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.errors import Overloaded

@@ -1,7 +1,5 @@
 """Majorities, and the sets of voters that must each have one."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 
 import pytest

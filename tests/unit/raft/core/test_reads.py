@@ -1,7 +1,5 @@
 """Linearizable reads: one quorum round for all that wait, here or at a follower (dissertation 6.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

@@ -1,7 +1,5 @@
 """Changes of membership: in force when appended, and one at a time (Raft §6, dissertation 4.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

@@ -1,7 +1,5 @@
 """Log replication: consistency check, conflicts, batches, and what leaves before and after the sync."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

@@ -2,8 +2,6 @@
 
 Without this rule of PreCandidate their votes split, most often where a message takes long."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

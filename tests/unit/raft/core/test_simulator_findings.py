@@ -1,7 +1,5 @@
 """What the simulator found in the core, each as the shortest story that shows it."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

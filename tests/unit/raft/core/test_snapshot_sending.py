@@ -1,7 +1,5 @@
 """A leader that sends snapshots, and a node that decides when to take one and how far to compact."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import replace
 from random import Random

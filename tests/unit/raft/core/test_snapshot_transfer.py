@@ -1,7 +1,5 @@
 """A sender of a snapshot and a peer that keeps only its place, over a network that does as it likes."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

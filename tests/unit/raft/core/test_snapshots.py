@@ -1,7 +1,5 @@
 """Snapshots between cores (Raft §7, figures 12, 13): taken, sent in chunks, installed, compacted behind."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

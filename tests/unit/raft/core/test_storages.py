@@ -1,7 +1,5 @@
 """A voter is a name and a storage id: answers from another data directory count for nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

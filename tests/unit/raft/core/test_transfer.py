@@ -1,7 +1,5 @@
 """Handing leadership over (dissertation 3.10), and priority in elections."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core import Core

@@ -1,7 +1,5 @@
 """The vote gate, check-quorum, and nodes that disturb (dissertation 4.2.3, 6.2 and 9.6)."""
 
-from __future__ import annotations
-
 from raft.core import Core
 from raft.core.entries import HardState
 from raft.core.messages import (

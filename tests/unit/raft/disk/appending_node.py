@@ -1,7 +1,5 @@
 """A log on a simulated disk that is appended to, with its reserve and its snapshots."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft.core.entries import EntryBatch, HardState, Recovered

@@ -1,7 +1,5 @@
 """A process that can open no further file."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """The segments that a log leaves when its process is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft.core.entries import EntryBatch, HardState, Recovered

@@ -1,7 +1,5 @@
 """A simulated mount point: paths lead to the disk that is mounted, and what is open stays where it was."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft.disk.held_directory import Held

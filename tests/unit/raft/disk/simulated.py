@@ -5,8 +5,6 @@ with the writes between them in order. Any call can be made to fail, and a faile
 have written, while the cache still shows it, as real kernels do.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

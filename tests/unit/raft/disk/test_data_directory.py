@@ -1,7 +1,5 @@
 """The data directory: one process at a time, one node forever."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -4,8 +4,6 @@ What comes of it is a refusal that says which file and what to do, or no harm at
 that is believed, and never an error that nobody thought of.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Files that are of no use any more: their names go one by one and durably, their space in small steps."""
 
-from __future__ import annotations
-
 import errno
 import os
 from math import inf

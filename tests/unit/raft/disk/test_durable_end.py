@@ -1,7 +1,5 @@
 """The file that tells how far the log was durable: a lost end is missed, and no sound log refused for it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from random import Random

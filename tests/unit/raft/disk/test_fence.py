@@ -1,7 +1,5 @@
 """The mark of a fenced node on its disk: whole or not there, and there once put_up() has returned."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -4,8 +4,6 @@ Segments are filled with zeros and synced before they get their name, and their 
 of power makes one shorter, and one that is shorter has lost what it had.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

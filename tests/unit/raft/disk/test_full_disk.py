@@ -3,8 +3,6 @@
 Whatever was acknowledged is there after a restart, on the full disk too, and room that comes back is used.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """macOS, pretended: only F_FULLFSYNC gets data out of a drive's cache, and some file systems refuse it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

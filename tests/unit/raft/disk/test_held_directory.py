@@ -1,7 +1,5 @@
 """A data directory whose path leads elsewhere while it is open, or into which other data is put."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The power goes between the name of an installed snapshot and its mark, however full the segment is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ No such call has changed anything when it fails. So it is made again where a des
 up where it can wait, and else an end that does not blame the disk.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

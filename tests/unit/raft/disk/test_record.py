@@ -1,7 +1,5 @@
 """Records and segment headers as bytes, and the judgement of how a segment ends."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from zlib import crc32

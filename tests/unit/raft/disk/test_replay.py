@@ -4,8 +4,6 @@ Only a defect of a program writes such records, so they are made here by hand. T
 holds of entries and hard states alone is in test_wal.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """Data directories made of a snapshot: complete, or refused and made again, wherever the power is lost."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from zlib import crc32

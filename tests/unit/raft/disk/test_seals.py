@@ -1,7 +1,5 @@
 """What ends a segment once the next one is begun, so that the loss of the newest ones is noticed."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 from random import Random

@@ -4,8 +4,6 @@ One scripted life is broken at every single call of the disk. Whatever comes bac
 must tell the history that was acknowledged, perhaps more of what was appended, and nothing else.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from random import Random

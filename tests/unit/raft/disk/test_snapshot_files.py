@@ -1,7 +1,5 @@
 """Snapshot files on a real file system: written in slices, read in any part, nothing believed unchecked."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import closing

@@ -3,8 +3,6 @@
 Zeros stand where it should be, as though it had never been written; that it was, it says itself.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The write-ahead log on a real file system: what is synced is there again, and what it costs."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

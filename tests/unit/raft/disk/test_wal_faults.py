@@ -4,8 +4,6 @@ One scripted life of a node is broken at every single call of the disk. What was
 afterwards, recovery must not fail, and nothing may be there that was never written.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """The life of a log on a simulated disk, which can be broken off at any call, and its recovery."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

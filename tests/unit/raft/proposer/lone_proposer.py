@@ -1,7 +1,5 @@
 """A forwarding proposer by itself. The test is its replication, its applier and its peers."""
 
-from __future__ import annotations
-
 from raft.actor_messages import MembershipChanged, RoleChanged
 from raft.core.membership import Configuration
 from raft.proposer.forwarded_changes import ChangeForwarder

@@ -1,7 +1,5 @@
 """Changes of membership at a follower: they reach the leader once, and its answer returns."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What a forwarding proposer sends, when it repeats that, and what it tells of a command without answer."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.actor_messages import ApplierAttended, Propose, Read, Refused

@@ -4,8 +4,6 @@ Whole replicas by hand, under loss, delay, repetition, cuts, crashes, stops, han
 deadlines.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

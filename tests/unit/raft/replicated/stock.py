@@ -1,7 +1,5 @@
 """A replicated class for the tests. `mypy --strict` checks that its callers see the signatures."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal

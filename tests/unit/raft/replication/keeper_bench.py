@@ -1,7 +1,5 @@
 """A follower with its snapshot keeper, for tests that take and install snapshots."""
 
-from __future__ import annotations
-
 from raft.core import Core
 from raft.core.entries import HardState, Recovered
 from raft.core.membership import Configuration

@@ -1,7 +1,5 @@
 """A replication actor that leads, whose peers and neighbours a test plays."""
 
-from __future__ import annotations
-
 from actors import Actor, Address, Codec, ManualClock, MemoryNetwork, System
 from raft import Configuration, Core, RaftConfig
 from raft.actor_messages import Campaign

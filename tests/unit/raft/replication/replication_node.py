@@ -1,7 +1,5 @@
 """A replication actor with a disk, and all that it does in one order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

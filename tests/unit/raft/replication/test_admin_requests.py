@@ -1,7 +1,5 @@
 """Operators' requests on their way through replication and election: answers, news, and time limits."""
 
-from __future__ import annotations
-
 import random
 
 from actors import Actor, Address, Codec, ManualClock, MemoryNetwork, System

@@ -1,7 +1,5 @@
 """When entries came into the log: never said to have been earlier than they were."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A leader tells a follower of commits at once if somebody watches or reads there."""
 
-from __future__ import annotations
-
 from raft.actor_messages import ApplierAttended
 from raft.core import Core
 from raft.core.messages import AppendEntries, AppendResponse, FollowerAttended

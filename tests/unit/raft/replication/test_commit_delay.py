@@ -1,7 +1,5 @@
 """A follower applies committed entries in batches while nobody reads or watches on it. No other node does."""
 
-from __future__ import annotations
-
 from raft.actor_messages import ApplierAttended, ApplierBehind, Campaign, Committed
 from raft.core.messages import Heartbeat, PreVoteResponse, VoteResponse
 from raft.core.ready import Role

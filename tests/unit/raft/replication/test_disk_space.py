@@ -1,7 +1,5 @@
 """How often a node checks its free disk space, and whether other programs have used it up."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.replication.disk_space_check import CHECK_SECONDS, MIN_GROWTH_BYTES, DiskSpace

@@ -1,7 +1,5 @@
 """What a leader measures of its peers: the time from an append to its answer."""
 
-from __future__ import annotations
-
 from raft.core.entries import EntryBatch, EntryKind
 from raft.core.messages import AppendEntries
 from raft.replication.measurements import LOST_SECONDS, Measurements

@@ -1,7 +1,5 @@
 """A leader reports members that it has not heard for two election timeouts, and none sooner."""
 
-from __future__ import annotations
-
 from actors import Address, Codec
 from raft.actor_messages import CheckQuorumDue
 from raft.applier.applier_actor import WATCH_PORT, ApplierActor

@@ -1,7 +1,5 @@
 """Entries whose bodies are only on the disk are read a little at a time, so that no turn is long."""
 
-from __future__ import annotations
-
 from raft import RaftConfig
 from raft.actor_messages import Committed, Propose
 from raft.core.entries import Entry, Index

@@ -3,8 +3,6 @@
 The core is real; its peers are played. Raft Figure 8: what this node truncates, another may still commit.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

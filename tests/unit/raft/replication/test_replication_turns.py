@@ -3,8 +3,6 @@
 The core is real and leads or follows in a cluster of three; the disk writes down when it was called.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

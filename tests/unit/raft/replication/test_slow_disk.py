@@ -1,7 +1,5 @@
 """A node whose syncs are slow makes few of them, and does not blame its peers for the time that they take."""
 
-from __future__ import annotations
-
 import pytest
 
 from actors import Address

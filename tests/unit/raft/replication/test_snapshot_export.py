@@ -1,7 +1,5 @@
 """Snapshots that clients read: new enough, kept while they are read, and bounded."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 from pathlib import Path

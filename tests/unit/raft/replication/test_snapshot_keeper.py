@@ -1,7 +1,5 @@
 """Snapshots at work in one node: slices from the applier to the disk, and from the disk to the applier."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

@@ -1,7 +1,5 @@
 """When a node takes a snapshot because its disk runs full, and when it does not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path

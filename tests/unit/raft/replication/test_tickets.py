@@ -1,7 +1,5 @@
 """Tickets: which committed entries answer which of the gateway's frames."""
 
-from __future__ import annotations
-
 import random
 
 from raft.replication.tickets_by_index import Tickets

@@ -1,7 +1,5 @@
 """`assent run` lends its terminal to a command that uses it, and to no other."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """`assent node` as a process: what it refuses with which code, and how it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

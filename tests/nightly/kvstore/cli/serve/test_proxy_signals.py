@@ -1,7 +1,5 @@
 """`assent etcd` and `assent http` as processes that get the signals which operators send to servers."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 

@@ -1,7 +1,5 @@
 """`assent node` on directories that it must not serve from: code, place and remedy, as documented."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

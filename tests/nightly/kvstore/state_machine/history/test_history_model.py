@@ -1,7 +1,5 @@
 """Times, authors and kept paths against a plain model, in seeded random histories."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

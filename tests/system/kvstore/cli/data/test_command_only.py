@@ -1,7 +1,5 @@
 """Whom `run`, `lock` and `elect` signal, with and without --signal-command-only."""
 
-from __future__ import annotations
-
 import signal
 import sys
 

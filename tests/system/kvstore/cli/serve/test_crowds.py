@@ -1,7 +1,5 @@
 """More clients than the soft limit of open files allows, at the programs that serve beside the nodes."""
 
-from __future__ import annotations
-
 import socket
 import time
 from contextlib import ExitStack, closing

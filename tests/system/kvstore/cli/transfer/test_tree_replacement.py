@@ -1,7 +1,5 @@
 """`import --replace`: the keys below a path become those of a file, in as few revisions as fit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

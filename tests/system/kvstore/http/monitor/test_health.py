@@ -1,7 +1,5 @@
 """What makes a node ready. tests/nightly/cluster/test_http.py asks real ones, and whether they are alive."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

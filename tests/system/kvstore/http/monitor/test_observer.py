@@ -1,7 +1,5 @@
 """What the observer makes of the answers of the nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any

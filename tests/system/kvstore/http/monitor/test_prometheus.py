@@ -1,7 +1,5 @@
 """What Prometheus is told, read again by the library's own parser."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families

@@ -1,7 +1,5 @@
 """Asks the application as the page does, without a server."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Makes an action of a server in this process last for as long as a test wants."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """The store as the page gets it: JSON over HTTP, of a cluster of real sockets in one thread."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Whose keys the page shows, and to whom; and by which names others may ask for it."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.cli.serve.http import own_names, why_closed

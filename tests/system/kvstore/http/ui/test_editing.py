@@ -1,7 +1,5 @@
 """What a user that is logged in changes, and what the server keeps it from overwriting."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import pytest

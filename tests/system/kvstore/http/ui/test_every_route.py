@@ -3,8 +3,6 @@
 The routes come from the application, so one that is missing from the tables here fails the test.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """An answer names the true reason of what it lacks, and doubts nothing else."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The series of queues and schedules: where they are found, how many there are, and what that costs."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

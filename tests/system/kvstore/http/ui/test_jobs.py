@@ -1,7 +1,5 @@
 """Scheduled jobs as the page and Prometheus get them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

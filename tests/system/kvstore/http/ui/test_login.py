@@ -1,7 +1,5 @@
 """Passwords, cookies, TLS and proxies, and the flags that switch them on."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """An action has one owner on the server, whatever becomes of its connections."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """What the page says of a cluster: in words, and in numbers."""
 
-from __future__ import annotations
-
 import json
 
 import pytest
@@ -20,6 +18,7 @@ from tests.system.web.pretended_clusters import (
     node,
     silent,
 )
+lazy from kvstore.cli import COMMANDS
 
 NOW = 1_800_000_000.0
 
@@ -267,7 +266,6 @@ def test_happenings_are_in_order_whatever_order_they_come_in():
 
 
 def test_every_remedy_names_a_command_that_exists():
-    from kvstore.cli import COMMANDS
 
     for remedy in REMEDIES.values():
         if remedy.command:

@@ -1,7 +1,5 @@
 """The past as the page gets it: authors, the changes of a path, and keys as they were."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime
 

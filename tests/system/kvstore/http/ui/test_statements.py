@@ -1,7 +1,5 @@
 """The routes state what is so, and leave out nothing that matters."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Which values get a warning."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.http.ui.syntax import format_of, warning

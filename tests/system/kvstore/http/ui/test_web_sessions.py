@@ -1,7 +1,5 @@
 """What ages a web session, and what counts as a wrong password. No server and no cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import SimpleNamespace

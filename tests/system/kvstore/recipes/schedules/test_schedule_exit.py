@@ -1,7 +1,5 @@
 """Programs that end while a run of their schedule goes on."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

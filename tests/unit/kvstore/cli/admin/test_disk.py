@@ -1,7 +1,5 @@
 """`assent wal` and `assent snapshot inspect`: what they show, and that nothing is changed by looking."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """assent doctor: what it finds, by which limits, and that it needs no cluster to say so."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """health, top and bench, against a store in memory."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`assent keys`, and key files as all other commands use them."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """cluster, member, change-membership and move-leader on the command line, with a pretended client."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """snapshot save and restore on the command line: what is shown, what is refused, and what a restore makes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any
@@ -23,6 +21,8 @@ from raft.core.membership import Configuration
 from raft.storage import restored_index
 from tests.unit.kvstore.cli.snapshot_source import Source
 from tests.unit.kvstore.client.snapshot_nodes import CONTENT, Nodes, cluster_of
+lazy from raft.core.entries import SnapshotMeta
+lazy from raft.disk.snapshot_files import SnapshotHeader
 
 MEMBERS = "n1=tcp://127.0.0.1:7101,n2=tcp://127.0.0.1:7102"
 
@@ -179,8 +179,6 @@ def test_wrong_members_are_wrong_usage(tmp_path: Path, file: Path, name: str, me
 
 
 def test_the_new_id_follows_from_file_members_and_token() -> None:
-    from raft.core.entries import SnapshotMeta
-    from raft.disk.snapshot_files import SnapshotHeader
 
     header = SnapshotHeader("00ff", 700, SnapshotMeta(5, 2, b"{}", 100, 7))
     members = {"n1": "tcp://a:1", "n2": "tcp://b:1"}

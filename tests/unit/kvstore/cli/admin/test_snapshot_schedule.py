@@ -1,7 +1,5 @@
 """snapshot schedule: what is kept, what a failure leaves, and what a monitor and the exit code tell."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`assent user` against a state machine: what a user may do afterwards, and what becomes of its key file."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Generator

@@ -1,7 +1,5 @@
 """The grace of a command holds for all its processes, and a group that has ended is no error."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """What the signal handlers of `assent cron` do, before its main thread has noticed them."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """`del` warns of a large delete without reading a value, and deletes even if it cannot learn the size."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

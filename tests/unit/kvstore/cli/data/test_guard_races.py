@@ -1,7 +1,5 @@
 """How a guarded command begins and ends, however the machine delays it, its guard and its holder."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

@@ -1,7 +1,5 @@
 """The command line on leases, against a cluster of real sockets."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

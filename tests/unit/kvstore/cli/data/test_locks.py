@@ -1,7 +1,5 @@
 """`assent lock` and `assent elect`: processes, against a cluster of real sockets whose leases end as told."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

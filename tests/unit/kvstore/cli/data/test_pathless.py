@@ -1,7 +1,5 @@
 """Listing the root prints a note about keys without a first slash, but only on a terminal."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """`assent queue`, against a cluster of real sockets."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

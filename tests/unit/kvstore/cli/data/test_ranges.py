@@ -1,7 +1,5 @@
 """The command line on ranges and trees of keys, against a store in memory."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

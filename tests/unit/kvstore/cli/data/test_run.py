@@ -1,7 +1,5 @@
 """Commands that get keys: as their environment, or once for each event."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

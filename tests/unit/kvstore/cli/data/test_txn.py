@@ -1,7 +1,5 @@
 """`assent txn`: what the words mean, what is written, and what is refused before anything is sent."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The command line's watch."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Files as people and programs save them: read as they are meant, or refused with the cause."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Trees as JSON and TOML: what is written is read back as the same tree, whatever the tree."""
 
-from __future__ import annotations
-
 import json
 import math
 import tomllib

@@ -1,7 +1,5 @@
 """An export is read back equal by bash, and by python-dotenv unless it warns. No error shows a value."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Trees as keys and back: equal in every bit, or refused with the place named."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 from typing import Any

@@ -3,8 +3,6 @@
 `test_other_readers.py` has bash and python-dotenv.
 """
 
-from __future__ import annotations
-
 import configparser
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The commands about the past, against a real node without keys. Each test has a kept path of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

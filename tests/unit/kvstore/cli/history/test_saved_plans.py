@@ -1,7 +1,5 @@
 """The file of a plan: any plan comes back from it, and any damage is a ValueError."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from pathlib import Path

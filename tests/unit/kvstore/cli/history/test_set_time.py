@@ -1,7 +1,5 @@
 """After a clock was a day ahead: a doubtful time is refused, and `history set-time` ends the doubt."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """`assent --keys FILE node` names a client's key, which must not leave the node open."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

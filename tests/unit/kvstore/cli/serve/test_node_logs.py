@@ -1,7 +1,5 @@
 """What `assent up` shows of its nodes' logs."""
 
-from __future__ import annotations
-
 from kvstore.cli.serve.node_logs import Warnings, end_of
 
 TIME = "2026-05-06T12:05:07.000Z"

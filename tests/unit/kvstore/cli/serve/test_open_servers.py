@@ -3,8 +3,6 @@
 Nothing is bound here.
 """
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """When a cluster on this machine counts as ready, and which web UI the line names."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer

@@ -1,7 +1,5 @@
 """`assent up` and `assent node` without a name: a cluster for whoever has nothing yet."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

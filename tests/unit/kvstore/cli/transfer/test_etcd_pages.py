@@ -1,7 +1,5 @@
 """An etcd is read in few requests, and none of them brings an unbounded answer."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from random import Random
 

@@ -1,7 +1,5 @@
 """`assent import --from-etcd`: keys, leases and revisions of another store, read over etcd's JSON gateway."""
 
-from __future__ import annotations
-
 import base64
 from itertools import count
 from random import Random

@@ -1,7 +1,5 @@
 """An import keeps the types of a file's values or names them, and has a way in for each kind of real file."""
 
-from __future__ import annotations
-
 import configparser
 import json
 import subprocess

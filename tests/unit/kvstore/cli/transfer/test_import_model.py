@@ -1,7 +1,5 @@
 """`import` and `export` with real clients. Drawn imports in tiny pieces are compared with a plain model."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,7 +1,5 @@
 """The copy between two stores, on models of them: random histories, interruptions, and leases that end."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from itertools import combinations
 from random import Random

@@ -1,7 +1,5 @@
 """No import without --replace undoes what others have done: drawn moves, and the stories that they miss."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager, suppress
 from random import Random
 

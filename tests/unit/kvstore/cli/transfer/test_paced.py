@@ -1,7 +1,5 @@
 """Many keys are read and checked by their range, unless that costs more or is forbidden."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

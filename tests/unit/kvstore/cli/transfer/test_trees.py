@@ -1,7 +1,5 @@
 """import and export on the command line, against a store in memory: what goes in comes out."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

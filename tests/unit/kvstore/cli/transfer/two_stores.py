@@ -1,7 +1,5 @@
 """Two fake clusters, of which one stands for the etcd of an import."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

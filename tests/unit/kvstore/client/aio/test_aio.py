@@ -1,7 +1,5 @@
 """The asyncio client against a cluster of real sockets whose faults are planned."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """An AsyncClient that outlives its event loop, as with one asyncio.run() for each task."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An AsyncClient that is mocked, or awaited by something else than asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

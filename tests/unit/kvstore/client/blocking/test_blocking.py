@@ -1,7 +1,5 @@
 """The blocking client against a cluster of real sockets whose faults are planned."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Calls from a signal handler, a `__del__` or a log handler that interrupted the client in the same
 thread."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The blocking client, several threads, and signal handlers that interrupt them."""
 
-from __future__ import annotations
-
 import select
 import threading
 import time

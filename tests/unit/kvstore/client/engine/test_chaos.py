@@ -1,7 +1,5 @@
 """The client's core against servers that send anything, and networks that lose anything."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

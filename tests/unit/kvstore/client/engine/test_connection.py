@@ -1,7 +1,5 @@
 """The sockets of clients: as many as a process of many clients needs, and how they lose their nodes."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal
@@ -18,6 +16,7 @@ import zmq
 from tests.harness.waiting import wait_for
 from tests.unit.actors.world import DEADLINE_SECONDS
 from tests.unit.kvstore.client.busy_client import Heard, await_welcome, connect
+lazy from tests.unit.kvstore.client.refusing_host import CODES
 
 ROOT = Path(__file__).resolve().parents[5]
 
@@ -74,8 +73,6 @@ def test_a_busy_program_lives_when_libzmq_replaces_a_connection_whose_queue_is_f
 @pytest.mark.linux
 def test_only_an_unreachable_protocol_ends_the_program() -> None:
     """As docs/operations.md says of ICMP. If libzmq no longer aborts the process, correct that page."""
-    from tests.unit.kvstore.client.refusing_host import CODES
-
     ended = run("tests.unit.kvstore.client.refusing_host")
     if ended.stdout.startswith("no network of its own here: "):
         return

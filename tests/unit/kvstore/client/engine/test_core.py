@@ -1,7 +1,5 @@
 """The client's core without sockets: what is sent where, again, and with what outcome."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

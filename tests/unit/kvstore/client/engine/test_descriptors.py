@@ -1,8 +1,6 @@
 """A process without a descriptor or thread left for one more socket: a clear error of the call, and no
 exception out of whatever the client was doing; once there is room again, all goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import subprocess

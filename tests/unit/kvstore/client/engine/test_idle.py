@@ -1,7 +1,5 @@
 """Clients that nobody calls: nothing of theirs goes on meanwhile, and their next call finds the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import select

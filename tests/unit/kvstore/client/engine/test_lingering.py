@@ -1,7 +1,5 @@
 """A watch connection stays for the next watch, but only in a client that can close it in time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 from weakref import WeakSet

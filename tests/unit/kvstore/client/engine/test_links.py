@@ -1,7 +1,5 @@
 """The client's links without sockets: who is asked, who is followed, who is given up."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import errors, protocol

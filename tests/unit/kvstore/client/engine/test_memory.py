@@ -1,7 +1,5 @@
 """What a client keeps of calls that have ended: next to nothing, however long others wait."""
 
-from __future__ import annotations
-
 import gc
 import socket
 import weakref

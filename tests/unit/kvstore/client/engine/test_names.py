@@ -1,7 +1,5 @@
 """Endpoints by host name: one that hangs, fails or moves costs the client nothing at the others."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import threading

@@ -1,7 +1,5 @@
 """Reads at a near node, and what the core does for a proxy that serves several users."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 

@@ -1,7 +1,5 @@
 """How long a client waits for a silent node before it turns to others, which may be as busy."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client.engine.timeouts import DEAD_SECONDS, MAX_IDLE_SEARCH_SECONDS, SLOW_SECONDS

@@ -1,7 +1,5 @@
 """A client with many streams asks for pulses, and takes each position for a heartbeat and for no more."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client.engine import subscribers

@@ -1,7 +1,5 @@
 """A node that answers late still serves its clients, and a dead one is still left."""
 
-from __future__ import annotations
-
 import pytest
 from msgpack import packb
 

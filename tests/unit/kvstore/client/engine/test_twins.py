@@ -1,7 +1,5 @@
 """Clusters with one id: a twin that began from the same settings, or the client's own after a wipe."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """Watches: every revision once and in order, whatever the publishing side loses."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Watches of both clients over real sockets, while nodes die and messages are lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

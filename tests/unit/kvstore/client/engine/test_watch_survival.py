@@ -1,7 +1,5 @@
 """A watch that was accepted outlives the loss of a node, and a compaction that took nothing from it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """`diff` and `revert` read what has changed, and find what a comparison of all keys finds."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """`client.history`: the log, stamps, messages and reads of the past, against a real store."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import queue

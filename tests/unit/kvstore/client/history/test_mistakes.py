@@ -3,8 +3,6 @@
 Between the attempts, others write and the history is compacted. An attempt may lose a request or its answer.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

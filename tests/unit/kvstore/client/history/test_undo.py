@@ -1,7 +1,5 @@
 """Undo, revert and restore: their plans, what they leave alone, and that they end where they should."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from datetime import UTC, datetime

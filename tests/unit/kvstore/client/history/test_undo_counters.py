@@ -1,7 +1,5 @@
 """No plan makes a counter give a number twice, and mistakes with a counter are still taken back."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.client import Client

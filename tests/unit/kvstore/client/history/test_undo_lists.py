@@ -3,8 +3,6 @@
 The model knows which item is which. The store has only their numbers and fields.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from itertools import combinations, count

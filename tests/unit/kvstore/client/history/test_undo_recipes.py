@@ -1,7 +1,5 @@
 """What undo and revert do to large jobs, to the marks of `once`, and to rate limits."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Which revisions an undo takes, and what counts as a change of a key."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Locks and elections of the client for asyncio: as those that block, and a body that ends with its lock."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """The line behind locks and elections, step by step on a store: no client, no socket, no time."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Locks and elections of the client that blocks: what is held, what is lost, and what is left behind."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """`client.atomically()`: a function that runs again until nothing that it read has changed meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import inspect

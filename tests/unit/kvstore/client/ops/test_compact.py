@@ -1,7 +1,5 @@
 """COMPACT as a command: its results, once in a session, from both clients, and by policy."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

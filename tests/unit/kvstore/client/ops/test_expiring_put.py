@@ -1,7 +1,5 @@
 """put(…, ttl_seconds=…): the key has a lease of its own, and a put that fails leaves none."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

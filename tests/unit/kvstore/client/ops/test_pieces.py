@@ -1,7 +1,5 @@
 """The marks of a command that takes several revisions, and the warning before one that is too large."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

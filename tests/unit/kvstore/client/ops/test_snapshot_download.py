@@ -1,7 +1,5 @@
 """Saving a snapshot: which node is asked, what is believed, and what is left of it when it breaks off."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Transactions through both clients, against the store itself behind planned faults."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

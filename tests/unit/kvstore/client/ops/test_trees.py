@@ -1,7 +1,5 @@
 """Trees of keys by way of both clients, against a cluster of real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import product

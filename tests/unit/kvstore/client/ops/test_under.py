@@ -1,7 +1,5 @@
 """`client.under(path)`: a program cannot tell a part of a store from a store of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import inspect

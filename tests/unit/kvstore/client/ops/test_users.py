@@ -1,7 +1,5 @@
 """`client.users`: which commands each method sends."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.base import codes

@@ -1,7 +1,5 @@
 """HTTP/2 as a server speaks it, with the `h2` package as the client."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import time

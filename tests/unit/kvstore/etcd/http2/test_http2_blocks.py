@@ -1,7 +1,5 @@
 """Header blocks, against the examples of RFC 7541 and the encoder of the `hpack` package."""
 
-from __future__ import annotations
-
 import pytest
 from hpack import Decoder, Encoder
 from hypothesis import given, settings

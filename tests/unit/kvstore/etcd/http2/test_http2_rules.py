@@ -1,7 +1,5 @@
 """What a client may not do, and what it is told (RFC 9113; each test names the section)."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.etcd.http2.connection import (

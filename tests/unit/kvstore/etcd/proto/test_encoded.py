@@ -1,7 +1,5 @@
 """What is written without messages is what the messages would be."""
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore.client import Event, KeyValue, WatchBatch

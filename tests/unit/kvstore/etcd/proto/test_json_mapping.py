@@ -1,7 +1,5 @@
 """Messages as JSON: what the gateway of etcd 3.5.1 answered to the same texts."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The binary format: what Google's protobuf writes and reads, and any bytes give a message or Malformed."""
 
-from __future__ import annotations
-
 import typing
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients of HTTP/2 that break the protocol, do not read, or do not finish what they begin."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """The processes of one port count together."""
 
-from __future__ import annotations
-
 from kvstore.etcd.counters import WATCHES, CallCounters
 
 

@@ -1,7 +1,5 @@
 """What probes are told: `/health` and `/readyz`, with the queries that etcd knows."""
 
-from __future__ import annotations
-
 from kvstore.etcd.proto.admin import AlarmType
 from kvstore.etcd.server import health
 from kvstore.etcd.server.server import Server

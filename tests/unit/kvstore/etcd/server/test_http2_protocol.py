@@ -1,7 +1,5 @@
 """Calls of gRPC over a real connection: what a method is given, and what its client gets."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 

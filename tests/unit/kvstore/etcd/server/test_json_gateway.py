@@ -1,7 +1,5 @@
 """Requests of the JSON gateway, as bytes over HTTP/1.1 and through a client of HTTP/2."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """A proxy spends no steps on connections and messages that need none."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

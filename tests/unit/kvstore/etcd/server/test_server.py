@@ -1,7 +1,5 @@
 """The listening sockets: what is told apart by the first bytes, TLS with renewed files, and the port."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

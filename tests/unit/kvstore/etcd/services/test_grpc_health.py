@@ -1,7 +1,5 @@
 """The health service of gRPC: whoever asks for more than the whole server is told that it is not known."""
 
-from __future__ import annotations
-
 from kvstore.etcd.errors import NOT_FOUND
 from kvstore.etcd.services.health import HealthCheckRequest, ServingStatus
 from tests.unit.kvstore.etcd.called_proxy import CalledProxy, with_proxy

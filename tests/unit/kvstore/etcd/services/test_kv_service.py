@@ -1,7 +1,5 @@
 """The service KV: answers, headers, codes and texts are those that etcd 3.5 gives to the same requests."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

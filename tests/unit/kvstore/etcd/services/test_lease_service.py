@@ -1,7 +1,5 @@
 """The service Lease: leases by their ids, and a stream that renews them."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

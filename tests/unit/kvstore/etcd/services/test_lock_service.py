@@ -1,7 +1,5 @@
 """The services Lock and Election: one queue for all kinds of contenders."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests that make no sense get the answers of etcd 3.5.30."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.etcd.proto.admin import AuthRoleAddRequest, AuthRoleGrantPermissionRequest, Permission

@@ -1,7 +1,5 @@
 """A lease that belongs to no user is revoked by whoever may write all its keys."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """The quick path accepts only what the general one accepts, and makes the same call and the same answer."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """RangeStream gives what Range gives, as of one revision, holds little, and never ends short in silence."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

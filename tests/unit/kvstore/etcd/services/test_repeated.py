@@ -1,7 +1,5 @@
 """A large list that is repeated is answered from kept records, and is always what the store has."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

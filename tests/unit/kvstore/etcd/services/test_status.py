@@ -1,7 +1,5 @@
 """The status has what etcdctl 3.6 and 3.7 compute with, and the versions fit together."""
 
-from __future__ import annotations
-
 from kvstore.etcd.proto.admin import DowngradeInfo, StatusRequest
 from tests.unit.kvstore.etcd.called_proxy import CalledProxy, with_proxy
 

@@ -1,7 +1,5 @@
 """Ranges in a transaction are whole, though the answer of a node has a limit."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvstore import client

@@ -1,7 +1,5 @@
 """What several watches of one stream may not do to each other, and what large revisions keep."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

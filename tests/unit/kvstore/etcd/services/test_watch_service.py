@@ -1,7 +1,5 @@
 """The service Watch: what a stream hears, in the order and with the revisions that etcd's clients rely on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from typing import Any

@@ -1,7 +1,5 @@
 """A leader's gateway by itself, with a loud and a quiet user: turns, rates and reserves."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """Renewals of leases that come one by one: few go to the log, all are answered, none waits long."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """Alarms: what is one, when it begins, and that it ends by itself."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 from typing import Any

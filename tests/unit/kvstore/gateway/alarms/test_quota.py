@@ -1,7 +1,5 @@
 """The quota of a store: what it counts, when it refuses, what goes on, and that it clears itself."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Exactly once, also while the alarm of a quota or of a disk is on: only what is new is refused."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

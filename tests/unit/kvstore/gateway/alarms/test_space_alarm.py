@@ -1,7 +1,5 @@
 """Writes while a disk is nearly full: who has said so, for how long it is believed, and what goes on."""
 
-from __future__ import annotations
-
 from kvstore import protocol
 from kvstore.base.codes import REMOVE_KEY
 from kvstore.errors import OutcomeUnknown, SpaceExceeded, error_of_result

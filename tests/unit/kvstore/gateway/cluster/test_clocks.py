@@ -1,7 +1,5 @@
 """Wrong clocks in whole nodes: a majority outvotes one, and otherwise a time is right or refused."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

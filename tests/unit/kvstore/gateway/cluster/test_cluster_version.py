@@ -1,7 +1,5 @@
 """The leader raises the cluster to the newest version that all members are known to have."""
 
-from __future__ import annotations
-
 from kvstore.base.codes import CLUSTER_VERSION
 from kvstore.gateway.cluster.cluster_version import ClusterVersion, KnownVersion
 

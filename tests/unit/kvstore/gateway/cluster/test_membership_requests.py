@@ -1,7 +1,5 @@
 """The answers of a gateway's membership for changes of membership, without the cluster around it."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

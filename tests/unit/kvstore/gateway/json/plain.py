@@ -1,7 +1,5 @@
 """A client of JSON for whole nodes in memory."""
 
-from __future__ import annotations
-
 import json
 
 from tests.harness.memory_cluster import STEP_SECONDS

@@ -1,7 +1,5 @@
 """Three nodes in memory with keys, a user, and clients of JSON."""
 
-from __future__ import annotations
-
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.protocol.users import user_body

@@ -1,7 +1,5 @@
 """JSON at a gateway by itself: forwarded writes, long answers, rights and limits."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

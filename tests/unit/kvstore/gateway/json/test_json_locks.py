@@ -1,7 +1,5 @@
 """Waiting contenders meet what the simulator's runs lack: an undo, a wipe, and a raise of the revision."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

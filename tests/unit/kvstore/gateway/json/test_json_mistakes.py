@@ -1,7 +1,5 @@
 """Bad input gets bad_request with the field's name, and changes nothing. ASSENT_FUZZ_SECONDS runs longer."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Counters, rate limits, queues and semaphores in JSON, at the leader and through a follower."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

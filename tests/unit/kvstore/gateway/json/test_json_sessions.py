@@ -1,7 +1,5 @@
 """Sessions in JSON at whole nodes in memory: repetitions, bursts, other clusters and forgotten sessions."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import astuple
 

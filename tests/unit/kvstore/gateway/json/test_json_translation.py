@@ -1,7 +1,5 @@
 """A request in JSON does what its binary twin does, and a wrong one is told why."""
 
-from __future__ import annotations
-
 import json
 import operator
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """`changes` with `wait` at whole nodes in memory: what ends a wait, what does not, and the bounds."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

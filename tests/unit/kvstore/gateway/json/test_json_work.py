@@ -1,7 +1,5 @@
 """How much of a node's turn a transaction in JSON takes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

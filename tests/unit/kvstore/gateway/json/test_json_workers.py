@@ -1,7 +1,5 @@
 """A worker with one lease in JSON, and the end of a job with writes, at the leader and through a follower."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

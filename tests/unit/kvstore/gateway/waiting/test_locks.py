@@ -1,7 +1,5 @@
 """Frames of kind WAIT at whole nodes in memory: what ends a wait, what does not, and the bounds."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """What the settings allow an empty node: to begin a cluster unasked, and to take the image's values."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.node.config.settings import IMAGE_VARIABLE, SettingsError, load_settings

@@ -1,7 +1,5 @@
 """The settings of a node with seeds, and the address that it tells."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

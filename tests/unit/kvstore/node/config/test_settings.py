@@ -1,7 +1,5 @@
 """The settings of a node: precedence, every wrong value named with its source, all of them at once."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Mapping

@@ -1,8 +1,6 @@
 """The data directory of a node with seeds: its ticket, and data that is moved aside while the power may
 fail."""
 
-from __future__ import annotations
-
 import shutil
 from itertools import count
 from pathlib import Path

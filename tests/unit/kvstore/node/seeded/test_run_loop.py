@@ -1,7 +1,5 @@
 """A node with seeds, alone, while volumes come and go, data is copied, or its cluster has been replaced."""
 
-from __future__ import annotations
-
 import os
 import threading
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """The scheduler for Celery beat, with a broker in memory. The campaign `celery` has real beats and Redis."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal

@@ -1,7 +1,5 @@
 """Schedules that work in the background, with both clients."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import queue

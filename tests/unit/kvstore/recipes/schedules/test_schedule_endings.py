@@ -1,7 +1,5 @@
 """Runs that are ended: by their limit, by an operator, and beside workers of release 0.3."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -1,7 +1,5 @@
 """The rules of schedules, with a clock that the test moves. Workers call claim(), so nothing waits."""
 
-from __future__ import annotations
-
 import json
 import random
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """Due times: intervals, cron expressions, and the changes of summer time."""
 
-from __future__ import annotations
-
 import random
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo

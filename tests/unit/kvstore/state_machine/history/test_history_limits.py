@@ -1,8 +1,6 @@
 """What the model of the history cannot show: the cost of a log, bounds, and bodies or snapshots that are
 broken."""
 
-from __future__ import annotations
-
 import sys
 from random import Random
 from typing import Any

@@ -3,8 +3,6 @@
 Shares no code with the product.
 """
 
-from __future__ import annotations
-
 import re
 
 from tests.unit.kvstore.state_machine.plain_locks import GONE, HELD, WAITING, contenders

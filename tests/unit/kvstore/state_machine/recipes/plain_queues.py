@@ -4,8 +4,6 @@ A part of the simulator's model of the store. Shares no code with the product. E
 changes, and commits them at its end.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

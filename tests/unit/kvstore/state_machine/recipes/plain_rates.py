@@ -3,8 +3,6 @@
 Shares no code with the product. `test_turn_times.py` checks the promises, which need no such model.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import groupby
 

@@ -3,8 +3,6 @@
 A part of the simulator's model of the store. Shares no code with the product.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Draws a log in which recipes meet all else that changes their keys, with the answer to each entry."""
 
-from __future__ import annotations
-
 from random import Random
 
 from kvstore import protocol

@@ -1,7 +1,5 @@
 """A log of the newest cluster version, and the bodies of the recipes' commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

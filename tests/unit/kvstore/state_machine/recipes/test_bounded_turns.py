@@ -1,7 +1,5 @@
 """A rate limit of cluster version 7: its value stays short, at the price of few turns, and spares others."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """What all commands of recipes share, and the results of ADD, PUT_TTL and RATE."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore import protocol

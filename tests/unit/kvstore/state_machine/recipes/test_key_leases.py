@@ -1,7 +1,5 @@
 """The leases of keys with a TTL from cluster version 7 on: counted apart, and several in one revision."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.base import codes

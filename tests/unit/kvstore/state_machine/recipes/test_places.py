@@ -1,7 +1,5 @@
 """The read PLACE: who in a line has a slot, or may take a job."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.kvstore.state_machine.plain_locks import GONE, HELD, WAITING

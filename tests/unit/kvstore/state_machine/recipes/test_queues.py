@@ -1,7 +1,5 @@
 """The results of ENQUEUE, TAKE and FINISH, and what a TAKE costs."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -3,8 +3,6 @@
 ASSENT_FUZZ_SECONDS adds seeds, from ASSENT_FUZZ_SEED on.
 """
 
-from __future__ import annotations
-
 import os
 from random import Random
 

@@ -1,7 +1,5 @@
 """The lease that ends with the key of a put with a TTL, and the leases that idle keys share."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvstore.base import codes

@@ -1,7 +1,5 @@
 """The promises of a rate limit, by the turns that callers get: never too many, and none later than needed."""
 
-from __future__ import annotations
-
 import os
 from random import Random
 

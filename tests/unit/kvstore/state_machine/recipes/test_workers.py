@@ -1,7 +1,5 @@
 """What cluster version 7 brings to queues: WORK, DONE_WITH, receipts, and workers that no quota stops."""
 
-from __future__ import annotations
-
 import json
 
 import pytest
