@@ -63,7 +63,7 @@ def test_every_test_here_says_its_section_and_what_must_hold(path: Path) -> None
 
 def test_every_file_here_is_in_the_index() -> None:
     places = {place.partition("::")[0] for each in (*PAPER, *DISSERTATION) for place in each.places}
-    assert {f"paper/{path.name}" for path in FILES} <= places
+    assert {f"unit/paper/{path.name}" for path in FILES} <= places
 
 
 def test_what_is_not_tested_says_why() -> None:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 # What any file may have of the standard library: data and arithmetic, without an effect that its caller does
 # not see. Of `sys` the core may know the byte order.
 PURE = frozenset(
-    {"__future__", "abc", "array", "bisect", "collections", "contextlib", "dataclasses", "enum", "functools"}
+    {"abc", "array", "bisect", "builtins", "collections", "contextlib", "dataclasses", "enum", "functools"}
     | {"hashlib", "heapq", "itertools", "json", "math", "operator", "re", "struct", "types", "typing"}
     | {"base64", "weakref", "zlib"}
 )
