@@ -139,7 +139,7 @@ class Claim(Turn):
         seconds: float | None,
         ends_lease: bool,
         *,
-        version: int = recipes.RECIPES_VERSION,
+        version: int = 0,
     ) -> Steps[bool]:
         """Goes on if the worker is cancelled, whose work is over.
 

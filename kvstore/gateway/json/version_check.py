@@ -1,6 +1,6 @@
-"""Answers a recipe at a node whose cluster seems too old for it.
+"""Answers a worker's request while the cluster may still have members of release 2.0.
 
-An older leader would call the command malformed, or let a semaphore work until it first has to wait.
+A leader of that release would call the command malformed, which tells nobody to upgrade.
 """
 
 from collections.abc import Callable
@@ -12,13 +12,12 @@ from kvstore.base.codes import UPGRADE_NEEDED
 from kvstore.gateway.pending_requests import Look, PendingFrame
 from kvstore.gateway.refusals import CAUSES, Cause
 from kvstore.gateway.replies import Replies
-from kvstore.protocol.recipes import RECIPES_VERSION, WORKERS_VERSION
+from kvstore.protocol.recipes import WORKERS_VERSION
 from kvstore.protocol.unpacking import error_result
 from raft.actor_messages import Reason
 
-_RELEASES: Final = {RECIPES_VERSION: "2.0", WORKERS_VERSION: "3.0"}
 _TOO_OLD: Final = (
-    "this needs release %s on all members: upgrade the nodes, and start or remove any that is down"
+    "this needs release 3.0 on all members: upgrade the nodes, and start or remove any that is down"
 )
 
 
@@ -29,15 +28,14 @@ class VersionCheck(Look):
     replies: Replies
     cluster_version: Callable[[], int]
     asked: PendingFrame
-    since: int  # the cluster version that the request needs
 
     def read(self) -> tuple[PendingFrame, list[bytes]]:
         frame = replace(self.asked, is_write=False, kind=protocol.READ, request=self)
-        too_old = error_result(UPGRADE_NEEDED, _TOO_OLD % _RELEASES[self.since])
+        too_old = error_result(UPGRADE_NEEDED, _TOO_OLD)
         return frame, [frame.caller.tag + protocol.remembered_body(0, 0, too_old)]
 
     def on_result(self, result: bytes) -> None:
-        if self.cluster_version() < self.since:
+        if self.cluster_version() < WORKERS_VERSION:
             self.replies.answer(self.asked, 0, 1, result)
         else:  # this node was behind. Later writes of the connection may have gone on, so this one must not
             self.on_refusal(CAUSES[Reason.NO_LEADER])

@@ -266,27 +266,27 @@ RECIPES = [
     {"op": "fail", "name": "/q", "lease": 1, "token": 1},
     {"op": "work", "name": "/q", "lease": 1},
     {"op": "await_job", "name": "/q", "lease": 1, "place": 1},
-    {"op": "lock", "name": "/s", "lease": 1, "size": 2},
-    {"op": "lock", "name": "/s", "lease": 1, "size": 2, "token": 1},
 ]
 
 
-def test_a_cluster_that_has_not_raised_its_version_refuses_each_recipe_without_a_write():
+def test_a_cluster_that_has_not_raised_its_version_refuses_each_recipe_without_a_change():
     cluster = MemoryCluster(1, records_history=True)
     cluster.crash("n3")
     cluster.leader()
     cluster.run(1)
-    before = cluster.status("n1")["last_index"]
+    before = cluster.status("n1")["revision"]
     for name in ("n1", "n2"):
         errors = [Plain(cluster, name).ask(**request)["error"] for request in RECIPES]
         assert errors == ["upgrade_needed"] * len(RECIPES)
-    assert cluster.status("n1")["last_index"] == before
+    assert cluster.status("n1")["revision"] == before
+    web = Plain(cluster, "n1")  # a semaphore has only plain keys, so it needs no raise
+    assert web.ask("lock", name="/s", lease=web.ask("grant_lease", ttl=60)["lease"], size=2)["ok"]
     cluster.start("n3")
     cluster.run(5)
     assert Plain(cluster, "n1").ask(**RECIPES[0])["value"] == 1
 
 
 def test_a_node_that_is_only_behind_the_raise_lets_the_client_try_again(service, node, web):
-    versions = iter([5])
-    service.gateway(node)._overview.sources.cluster_version = lambda: next(versions, 6)
-    assert web.ask("add", key="/app/n")["retry"] and web.ask("add", key="/app/n")["value"] == 1
+    versions, mine = iter([6]), {"name": "/app/q", "lease": web.ask("grant_lease", ttl=60)["lease"]}
+    service.gateway(node)._overview.sources.cluster_version = lambda: next(versions, 7)
+    assert web.ask("work", **mine)["retry"] and web.ask("work", **mine)["ok"]
