@@ -7,8 +7,6 @@ from typing import Any
 class CopyableError(Exception):
     """An error that keeps its fields and its message on the way to another process."""
 
-    __slots__ = ()
-
     def __reduce__(self) -> tuple[Any, ...]:
         """Lets pickle and copy pass by `__init__`, whose arguments are not those in `args`."""
         state = self.__getstate__()
@@ -49,8 +47,6 @@ class LibraryCannotStart(CopyableError):
 
 class NeedsPosix(CopyableError):
     """Actors need poll(), and replicas a disk with POSIX's calls. The program has to run elsewhere."""
-
-    __slots__ = ()
 
 
 def require_posix(what: str) -> None:

@@ -41,8 +41,6 @@ class Header(NamedTuple):
 class WrongVersion(MalformedFrame):
     """The sender uses another version of the peer protocol."""
 
-    __slots__ = ()
-
 
 def encode_prefix(header: Header) -> bytes:
     """Encodes the header without its sequence."""

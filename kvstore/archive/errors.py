@@ -6,58 +6,38 @@ from kvstore.errors import AssentError
 class ArchiveUnavailable(AssentError):
     """The directory or the object storage cannot be reached, read or written."""
 
-    __slots__ = ()
-
 
 class FileMissing(ArchiveUnavailable):
     """The directory or bucket is there, and has no file of this name."""
-
-    __slots__ = ()
 
 
 class AccessRefused(ArchiveUnavailable):
     """The object storage does not accept the credentials, or not for this call."""
 
-    __slots__ = ()
-
 
 class NothingSaved(AssentError):
     """The archiver has tried for too long, and ends so that its supervisor starts it anew."""
-
-    __slots__ = ()
 
 
 class WrongArchive(AssentError):
     """This is no archive, that of another cluster, or that of a later release."""
 
-    __slots__ = ()
-
 
 class LaterArchive(WrongArchive):
     """A later release has written the archive, and may keep its newest files elsewhere."""
-
-    __slots__ = ()
 
 
 class DamagedArchive(AssentError):
     """A file that is needed is damaged or missing."""
 
-    __slots__ = ()
-
 
 class NoSuchMoment(AssentError):
     """The archive does not reach to this revision or time."""
-
-    __slots__ = ()
 
 
 class BeyondTheEnd(NoSuchMoment):
     """The moment is later than the archive's last change."""
 
-    __slots__ = ()
-
 
 class NoLoginLeft(AssentError):
     """The moment would ask etcd's clients for a login, and have no password that works."""
-
-    __slots__ = ()

@@ -41,8 +41,6 @@ _OTHERS: Final = (
 class NotABackup(CorruptSnapshot):
     """The file is something else, or cannot be unpacked. `reason` says what it is and what to do."""
 
-    __slots__ = ()
-
     def __str__(self) -> str:
         return f"{self.file} {self.reason}"
 

@@ -38,13 +38,9 @@ FIRST_BYTES: Final = _HEADER.size + _STREAM_HEADER_BYTES + CHUNK_BYTES + _SEAL_B
 class WrongKey(AssentError):
     """The key is missing, is not the one of this backup or archive, or cannot be used here."""
 
-    __slots__ = ()
-
 
 class Undecryptable(AssentError):
     """A file is not as it was encrypted. The message is only the reason: callers know the file."""
-
-    __slots__ = ()
 
 
 class EncryptionKey:

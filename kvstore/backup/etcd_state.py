@@ -65,8 +65,6 @@ _EVERYTHING: Final = Right(ADMINISTERS, NO_KEYS, b"", b"")
 class DoesNotFit(CorruptSnapshot):
     """The file is intact. `reason` names each thing in it that is beyond Assent's limits."""
 
-    __slots__ = ()
-
     def __str__(self) -> str:
         return (
             f"{self.file} has what Assent cannot hold: {self.reason}. "

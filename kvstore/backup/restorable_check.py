@@ -30,8 +30,6 @@ _SLICE_BYTES = 256 << 10
 class UnusableSnapshot(CorruptSnapshot):
     """The file is intact, but the store cannot restore its content."""
 
-    __slots__ = ()
-
     def __str__(self) -> str:
         what = f"the snapshot {self.file} is whole, and the store cannot restore it"
         return f"{what}: log index {self.index}: {self.reason}. {self.remedy}"

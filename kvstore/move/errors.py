@@ -6,10 +6,6 @@ from kvstore.errors import AssentError
 class NotOurs(AssentError):
     """The target of an export or import has data that others have written."""
 
-    __slots__ = ()
-
 
 class NotEqual(AssentError):
     """A copy has ended without the proof that both stores are equal."""
-
-    __slots__ = ()

@@ -6,7 +6,5 @@ from kvstore.errors import AssentError
 class CommandUnusable(AssentError):
     """The command cannot be started."""
 
-    __slots__ = ()
-
     def __init__(self, command: str, reason: str) -> None:
         super().__init__(f"{command} cannot be run: {reason}")

@@ -6,8 +6,6 @@ from typing import Any
 class CopyableError(Exception):
     """An error that keeps its fields and its message on the way to another process."""
 
-    __slots__ = ()
-
     def __reduce__(self) -> tuple[Any, ...]:
         """Lets pickle and copy pass by `__init__`, whose arguments are not those in `args`."""
         state = self.__getstate__()

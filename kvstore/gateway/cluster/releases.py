@@ -23,8 +23,6 @@ _REMEDY: Final = (
 class ClusterTooOld(AssentError):
     """The cluster has no majority without members that this node refuses."""
 
-    __slots__ = ()
-
 
 class Releases:
     """Owned by the gateway."""
