@@ -6,6 +6,11 @@ The names are those of `kvstore.client` and `kvstore.recipes`. Each is imported 
 command `assent` begins here, too, and only `Settings` needs pydantic.
 """
 
+lazy from assentd.collisions import foreign_package as _foreign_package
+lazy from assentd.names import find as _find
+lazy from kvstore.cli import main as _run
+lazy from kvstore.version import VERSION as _VERSION
+
 TYPE_CHECKING = False  # as in `typing`, without the time that its import takes
 if TYPE_CHECKING:
     from kvstore.client import *  # noqa: F403
@@ -18,14 +23,10 @@ else:  # hidden from type checkers, which would take any name for one that exist
 
     def __getattr__(name):
         if name == "__version__":
-            from kvstore.version import VERSION
-
-            return VERSION
+            return _VERSION
         # Tools probe modules for all kinds of names. Ours are those of classes.
         if name[:1].isupper() or name == "__all__":
-            from assentd.names import find
-
-            globals()[name] = find(name)
+            globals()[name] = _find(name)
             return globals()[name]
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
@@ -36,13 +37,9 @@ else:  # hidden from type checkers, which would take any name for one that exist
 def main() -> None:
     """The console script `assent`. If it fails because another package is in the way, it says which."""
     try:
-        from kvstore.cli import main as run
-
-        run()
+        _run()
     except Exception as error:
-        from assentd.collisions import foreign_package
-
-        found = foreign_package()
+        found = _foreign_package()
         if found is None:
             raise
         raise SystemExit(f"assent: {found}\n({type(error).__name__}: {error})") from None

@@ -3,6 +3,7 @@
 from typing import Final
 
 lazy import kvstore.client as client
+lazy from assentd.collisions import foreign_package
 lazy from kvstore import recipes
 lazy from kvstore.testing import cluster
 
@@ -17,8 +18,6 @@ def find(name: str) -> object:
     try:
         return _find(name)
     except ImportError as error:
-        from assentd.collisions import foreign_package
-
         found = foreign_package()
         if found is None:
             raise
@@ -26,12 +25,10 @@ def find(name: str) -> object:
 
 
 def _find(name: str) -> object:
-
     if name in client.__all__:
         return getattr(client, name)
     if name in _FOR_TESTS:
         return getattr(cluster, name)
-
     if name == "__all__":
         return [*client.__all__, *recipes.__all__, *_FOR_TESTS]
     if not hasattr(recipes, name):

@@ -15,8 +15,6 @@ lazy from importlib.util import module_from_spec, spec_from_file_location
 lazy from types import ModuleType
 lazy from typing import Any
 
-TYPE_CHECKING = False  # as in `typing`, without the time that its import takes
-
 _SHARED_NAMES = ("actors", "raft")
 _PRIVATE = "kvstore._"
 

@@ -5,8 +5,6 @@ storage and state machine, and the errors. Replicas and rehearsals need the pack
 `raft` may import `kvstore`.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING
 

@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Final
 from uuid import uuid4
 
 import psutil
+lazy import redis
 lazy from kazoo.client import KazooClient
 
 from assentd import Client, Counter, Queue, RateLimit, Semaphore
@@ -171,9 +172,7 @@ class Redis(Service):
             self.commands.append(command)
 
     def connect(self) -> Any:
-        from redis import Redis
-
-        client = Redis("127.0.0.1", self._port)
+        client = redis.Redis("127.0.0.1", self._port)
         client.set("ready", "")
         if client.wait(2, 1000) < 2:
             raise ConnectionError("the replicas of Redis do not follow")

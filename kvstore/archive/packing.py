@@ -11,6 +11,9 @@ from contextlib import suppress
 from functools import partial
 from io import BytesIO
 from typing import IO, Final, cast
+lazy import bz2
+lazy import gzip
+lazy import lzma
 
 from kvstore.backup.etcd_file import begins_as_etcd
 
@@ -55,16 +58,10 @@ def _from_stream(head: bytes, file: IO[bytes]) -> Iterator[bytes]:
     """A Python may have been built without some of these modules."""
     try:
         if head.startswith(_GZIP):
-            import gzip
-
             stream = cast("IO[bytes]", gzip.open(file))  # noqa: SIM115
         elif head.startswith(_BZIP2):
-            import bz2
-
             stream = bz2.open(file)  # noqa: SIM115
         else:
-            import lzma
-
             stream = lzma.open(file)  # noqa: SIM115
     except ImportError as error:
         raise CannotUnpack(f"is packed, and this Python lacks {error.name}: unpack it first") from None

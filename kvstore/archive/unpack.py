@@ -20,6 +20,7 @@ from kvstore.backup.encryption import MAGIC, EncryptionKey, Undecryptable, check
 from kvstore.backup.etcd_file import begins_as_etcd
 from raft.disk.file_system import failure_of
 from raft.storage import CorruptSnapshot, UnknownFormat
+lazy from kvstore.archive.bucket import Bucket
 
 STANDARD_INPUT: Final = Path("-")
 _MAX_LAYERS: Final = 5  # a file can be made to unpack to itself
@@ -55,8 +56,6 @@ def unpacked(source: Path | str, key: EncryptionKey | None = None) -> Iterator[P
     name = Path("standard input") if source == STANDARD_INPUT else Path(source)
     with ExitStack() as stack:
         if isinstance(source, str):
-            from kvstore.archive.bucket import Bucket
-
             folder, _, last = source.rpartition("/")
             name, source = Path(last), stack.enter_context(Bucket(folder).fetched(last))
         plain = file = source

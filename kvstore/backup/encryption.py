@@ -20,6 +20,7 @@ from hashlib import blake2b
 from io import BytesIO
 from typing import IO, Any, Final
 
+lazy from nacl import bindings
 lazy from nacl.exceptions import CryptoError
 
 from kvstore.errors import AssentError
@@ -164,7 +165,6 @@ def _read_header(file: IO[bytes], key: EncryptionKey, label: str | None) -> byte
 
 def _sodium() -> Any:
     try:
-        from nacl import bindings
+        return bindings
     except ImportError as error:
         raise WrongKey("encryption needs the package PyNaCl: pip install 'assentd[encryption]'") from error
-    return bindings

@@ -28,20 +28,18 @@ from typing import (
     TypeVar,
     overload,
 )
+lazy from asyncio import Future
 
 from kvstore.client.fork import notice_fork
 from kvstore.client.steps import Steps
+lazy from kvstore import client
+lazy from kvstore.client.aio.client import AsyncClient
+lazy from kvstore.client.arguments import Seconds
+lazy from kvstore.client.blocking.client import Client
 
 type Run = Callable[[Steps[Any], Seconds | None], Any]
 
 if TYPE_CHECKING:
-    from asyncio import Future
-
-    from kvstore import client
-    from kvstore.client.aio.client import AsyncClient
-    from kvstore.client.arguments import Seconds
-    from kvstore.client.blocking.client import Client
-
     # The default lets programs annotate with a plain `Queue`, whichever client they have. Only that
     # fits the overload for `Never`, whose result may be awaited or not.
     AnyClient = TypeVar("AnyClient", bound=Client | AsyncClient, covariant=True, default=Any)

@@ -10,6 +10,8 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Final
 
+lazy import uvloop
+
 log = logging.getLogger("assent.processes")
 
 STUCK_SECONDS: Final = 30.0
@@ -18,10 +20,9 @@ STUCK_SECONDS: Final = 30.0
 def new_loop() -> asyncio.AbstractEventLoop:
     """Prefers uvloop, which is installed with Assent wherever it needs no compiler."""
     try:
-        import uvloop
+        return uvloop.new_event_loop()
     except ImportError:
         return asyncio.new_event_loop()
-    return uvloop.new_event_loop()
 
 
 @contextmanager

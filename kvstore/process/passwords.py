@@ -13,6 +13,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
+lazy import bcrypt
+
 from kvstore.base.copyable_error import CopyableError
 
 COST: Final = 1 << 14, 8, 5  # n, r and p of scrypt, as OWASP advises for 16 MiB
@@ -74,11 +76,9 @@ def is_right(password: str, stored: bytes) -> bool:
 
 def _is_right_by_bcrypt(password: str, stored: bytes) -> bool:
     try:
-        import bcrypt
+        return bcrypt.checkpw(password.encode("utf-8", "surrogatepass")[:_BCRYPT_BYTES], stored)
     except ImportError:
         raise BcryptMissing from None
-    try:
-        return bcrypt.checkpw(password.encode("utf-8", "surrogatepass")[:_BCRYPT_BYTES], stored)
     except ValueError:  # it only begins like such a hash
         return False
 

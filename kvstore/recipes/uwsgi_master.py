@@ -9,6 +9,8 @@ import os
 import sys
 from collections.abc import Callable
 
+lazy from uwsgidecorators import postfork
+
 from kvstore.client.fork import notice_fork
 from kvstore.client.logger import client_log
 
@@ -23,7 +25,7 @@ def leave_to_workers(start: Callable[[], None]) -> bool:
     if not is_uwsgi_master():
         return False
     try:
-        from uwsgidecorators import postfork  # type: ignore[import-not-found,import-untyped,unused-ignore]
+        after_fork = postfork
     except ImportError:
         remedy = "install uwsgidecorators, or give uWSGI --lazy-apps"
         client_log().warning("event=thread_in_uwsgi_master effect=%r remedy=%r", "a reload may fail", remedy)
@@ -33,5 +35,5 @@ def leave_to_workers(start: Callable[[], None]) -> bool:
         notice_fork()
         start()
 
-    postfork(in_worker)  # others would replace a hook that is set directly
+    after_fork(in_worker)  # others would replace a hook that is set directly
     return True

@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvstore.client import both
 from kvstore.client.both import AnyClient
@@ -28,9 +28,6 @@ from kvstore.recipes.schedules.keys import STATE, Seen, look
 from kvstore.recipes.schedules.state import Entry, JobState
 from kvstore.recipes.time_limit import TimeLimit
 from kvstore.system.lease_clock import lease_now
-
-if TYPE_CHECKING:
-    pass
 
 OUTAGES: Final = Unreachable, RequestRefused
 _AGAIN_SECONDS: Final = 0.2

@@ -1,7 +1,6 @@
 """Real nodes are founded from a snapshot of etcd, and its users log in as before."""
 
 import asyncio
-import sys
 
 import pytest
 
@@ -11,8 +10,10 @@ from kvstore.etcd.errors import DENIED, FAILED_PRECONDITION, WRONG_PASSWORD
 from kvstore.etcd.proto.admin import AuthenticateRequest
 from kvstore.etcd.proto.messages import PutRequest
 from kvstore.etcd.proxy import Proxy
+from kvstore.process import passwords
 from kvstore.process.passwords import hashed, is_from_etcd, is_right, rehashed
 from tests.harness.encrypted_cluster import KeyedCluster
+from tests.harness.missing_packages import uninstall
 from tests.promises.golden.make_etcd import CONTENDERS, PASSWORDS
 from tests.system.archive.commands import WAIT_SECONDS, Commands
 from tests.system.kvstore.http.served_site import Site
@@ -59,7 +60,7 @@ def test_a_user_of_etcd_logs_in_at_two_proxies_at_once_and_then_needs_no_bcrypt(
         wrong = AuthenticateRequest(name="app", password="x" * 100)
         assert await proxies[0].refused("Auth/Authenticate", wrong) == WRONG_PASSWORD
         with monkeypatch.context() as patch:
-            patch.setitem(sys.modules, "bcrypt", None)
+            uninstall(patch, passwords, "bcrypt")
             code, text = await proxies[0].refused("Auth/Authenticate", right)
             assert code == FAILED_PRECONDITION and "assentd[bcrypt]" in text
         assert is_from_etcd((await client.users.show("app")).password)
@@ -68,7 +69,7 @@ def test_a_user_of_etcd_logs_in_at_two_proxies_at_once_and_then_needs_no_bcrypt(
             proxy.headers = {"token": login.token}
             await proxy.call("KV/Put", PutRequest(key=b"/many/new", lease=77))
             assert await proxy.refused("KV/Put", PutRequest(key=b"/other")) == DENIED
-        monkeypatch.setitem(sys.modules, "bcrypt", None)
+        uninstall(monkeypatch, passwords, "bcrypt")
         assert (await proxies[0].call("Auth/Authenticate", right)).token
 
     async def main():
@@ -90,7 +91,7 @@ def test_a_user_of_etcd_logs_in_to_the_web_ui(cluster, monkeypatch):
     ):
         browser = site.browser()
         with monkeypatch.context() as patch:
-            patch.setitem(sys.modules, "bcrypt", None)
+            uninstall(patch, passwords, "bcrypt")
             assert browser.log_in("root", PASSWORDS["root"]).refusal == (503, "bcrypt_missing")
         assert browser.log_in("root", PASSWORDS["root"]).status == 200
         stored = client.users.show("root").password

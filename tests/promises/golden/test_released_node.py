@@ -25,9 +25,7 @@ WITH_ARCHIVES = *(f"0.{minor}.0" for minor in range(3, 10)), "1.0.0", "1.1.0", "
 
 # 0.2 is last, because pytest lets tests share a node only if its version has the same place in their lists.
 @pytest.fixture(scope="module", params=[*WITH_ARCHIVES, "0.2.0"])
-def left(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, processes: None
-) -> Iterator[LeftCluster]:
+def left(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LeftCluster]:
     with LeftCluster(tmp_path_factory.mktemp("released"), request.param) as cluster:
         yield cluster
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from tests.simulator.forming.simulated import SimulatedWorld
 from tests.simulator.forming.stories import STORIES
+lazy from tests.simulator.forming.real import RealWorld
 
 
 def main() -> int:
@@ -41,8 +42,6 @@ def _passes(name: str, seed: int, *, is_real: bool) -> bool:
         if directory is None:
             STORIES[name](SimulatedWorld(seed))
             return True
-        from tests.simulator.forming.real import RealWorld
-
         with RealWorld(seed, directory) as world:
             STORIES[name](world)
     except Exception:

@@ -23,6 +23,7 @@ from tests.system.archive.disaster import disaster, has_reached
 from tests.system.archive.two_pasts import two_pasts
 lazy from kvstore.archive.bucket import PART_BYTES, Bucket
 lazy from kvstore.client import Client
+lazy from tests.system.archive.seaweed import Seaweed
 
 OUTAGE_SECONDS = 2  # the server is gone this long, and the archiver then lives this long
 MAX_LOST_SECONDS = {"directory": 2, "S3": 5}
@@ -102,8 +103,6 @@ def main():
     with ExitStack() as stack:
         server = None
         if arguments.weed:
-            from tests.system.archive.seaweed import Seaweed
-
             server = stack.enter_context(Seaweed(arguments.weed.resolve(), directory / "seaweed"))
             try_large_and_many(directory / "large", server)
             try_versions(directory / "versions", server, random.Random(arguments.seed))

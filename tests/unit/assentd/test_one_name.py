@@ -38,7 +38,7 @@ def test_it_has_the_version_of_the_package():
 
 def test_a_name_that_it_lacks_is_an_error():
     with pytest.raises(ImportError, match="cannot import name 'Clinet' from 'assentd'"):
-        from assentd import Clinet  # noqa: F401
+        from assentd import Clinet  # noqa: F401, PLC0415
 
 
 def test_each_name_loads_only_what_it_needs():

@@ -44,7 +44,11 @@ DISSERTATION = (
     Scenario(
         "3.10",
         "a transfer: the target gets all, campaigns at once and wins",
-        (TRANSFER, "unit/interaction/scenarios/transfer.txt", "unit/interaction/scenarios/transfer_to_slow.txt"),
+        (
+            TRANSFER,
+            "unit/interaction/scenarios/transfer.txt",
+            "unit/interaction/scenarios/transfer_to_slow.txt",
+        ),
     ),
     Scenario(
         "3.10",

@@ -37,7 +37,10 @@ def test_a_run_that_is_killed_has_named_its_failure(tmp_path):
 
 def test_processor_time_ranks_the_tests(tmp_path):
     said = run(tmp_path, SUITE, "-p", "xdist", "-n", "1", "--costs=2")
-    assert {line.split("::")[1] for line in said.splitlines() if re.match(r".* s tests/.*::", line)} == {"test_busier", "test_busy"}
+    assert {line.split("::")[1] for line in said.splitlines() if re.match(r".* s tests/.*::", line)} == {
+        "test_busier",
+        "test_busy",
+    }
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def test_every_dependency_is_imported_and_the_other_way_round() -> None:
     assert sorted(named) == sorted([*distributions, "tzdata"])  # which zoneinfo loads on Windows
     code = "\n".join(map(source, python_files(*PACKAGES, "tests", "bench")))
     for module in distributions.values():
-        assert re.search(rf"^\s*(?:lazy )?(?:import|from) {module}\b", code, re.MULTILINE), f"nothing imports {module}"
+        assert re.search(rf"^\s*(?:lazy )?(?:import|from) {module}\b", code, re.MULTILINE), module
 
 
 @pytest.mark.parametrize("name", ["bin/assent", "bin/restart-if-killed", "bin/run-module", ".ci/run"])

@@ -8,7 +8,9 @@ import pytest
 from tests.unit.project.tree import python_files, source
 
 # The text is searched, and not the syntax tree, so that the scripts which tests run are seen, too.
-IMPORT = re.compile(r"^ *(?:lazy )?(?:from (tests[\w.]*) import (\([^)]*\)|.*)|import (tests\..*))", re.MULTILINE)
+IMPORT = re.compile(
+    r"^ *(?:lazy )?(?:from (tests[\w.]*) import (\([^)]*\)|.*)|import (tests\..*))", re.MULTILINE
+)
 
 
 def imported_test_files(path: Path, code: str) -> set[str]:

@@ -1,7 +1,6 @@
 """Encrypted files: what is written is read, and any other input gets an error."""
 
 import random
-import sys
 from io import BytesIO
 
 import pytest
@@ -9,6 +8,7 @@ import pytest
 from kvstore.backup import encryption
 from kvstore.backup.encryption import EncryptionKey, Encryptor, Undecryptable, WrongKey, decrypted
 from kvstore.system.key_files import KeyFileUnusable, read_encryption_key, read_keys, write_encryption_key
+from tests.harness.missing_packages import uninstall
 
 KEY, OTHER = EncryptionKey(bytes(32)), EncryptionKey(b"\1" * 32)
 
@@ -68,7 +68,7 @@ def test_another_key_label_or_format_is_named():
 
 
 def test_without_the_library_the_extra_is_named(monkeypatch):
-    monkeypatch.setitem(sys.modules, "nacl", None)
+    uninstall(monkeypatch, encryption, "bindings")
     with pytest.raises(WrongKey, match=r"assentd\[encryption\]"):
         EncryptionKey(bytes(32))
 

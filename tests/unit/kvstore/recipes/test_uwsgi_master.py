@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.client import fork as forks
-from kvstore.recipes import Cache, Schedule
+from kvstore.recipes import Cache, Schedule, uwsgi_master
 from tests.harness.waiting import wait_for
 from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS
 
@@ -18,7 +18,7 @@ def fork(monkeypatch):
     """This process is the master, until the fixture is called."""
     hooks, uwsgi = [], SimpleNamespace(masterpid=os.getpid)
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
-    monkeypatch.setitem(sys.modules, "uwsgidecorators", SimpleNamespace(postfork=hooks.append))
+    monkeypatch.setitem(vars(uwsgi_master), "postfork", hooks.append)
 
     def fork():
         uwsgi.masterpid = os.getppid
