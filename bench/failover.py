@@ -17,7 +17,7 @@ from itertools import count, cycle
 from pathlib import Path
 from statistics import median
 
-from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
+from bench.harness import Row, data_directory, end_orderly, exit_code, row, say
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, etcd_version, find_etcd, put_once
 from kvstore.client import Client
@@ -169,7 +169,6 @@ def main(arguments: Sequence[str]) -> int:
         outages = outages_of(chosen.kills, directory / "assent")
         peers = etcd_outages(chosen.kills, binary, directory / "etcd") if binary else []
     rows = rows_of(outages, peers, etcd_version(binary) if binary else None, is_clean=chosen.clean)
-    write_rows(rows)
     what = "kills of the leader, ms to the next acknowledged put:"
     if chosen.clean:
         what = "clean restarts of the leader, ms that the slowest put meanwhile took:"

@@ -1,4 +1,4 @@
-"""What the programs of bench/ share: a clean end, a directory for data, and one file for the results."""
+"""What the programs of bench/ share: a clean end, a directory for data, and rows of figures with goals."""
 
 import contextlib
 import json
@@ -14,8 +14,6 @@ from pathlib import Path
 from types import FrameType
 
 from bench.machine_description import cores_and_processor
-
-LATEST = Path(__file__).resolve().parent / "results" / "latest.json"
 
 
 @dataclass(slots=True)
@@ -83,8 +81,8 @@ def exit_code(rows: Sequence[Row]) -> int:
     return int(any(row.verdict == "missed" for row in rows))
 
 
-def write_rows(rows: Sequence[Row], path: Path = LATEST) -> None:
-    """Replaces the rows with the same names and keeps the others, so that programs can share the file.
+def write_rows(rows: Sequence[Row], path: Path) -> None:
+    """Replaces the rows with the same names and keeps the others, so that a run may measure only some.
 
     Each row says when and where it was measured.
     """

@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.harness import Row, data_directory, end_orderly, exit_code, row, say, write_rows
+from bench.harness import Row, data_directory, end_orderly, exit_code, row, say
 from bench.machine_description import machine
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
 from tests.harness.process_cluster import ProcessCluster
@@ -49,7 +49,6 @@ def main(arguments: Sequence[str]) -> int:
     puts, errors = sum(load.completed for load in loads), sum(load.errors for load in loads)
     rate = puts / sum(load.seconds for load in loads)
     rows = rows_of(elections, rate)
-    write_rows(rows)
     print(
         f"{facts}\n{chosen.seconds:.0f} s of puts, {chosen.connections}x{chosen.in_flight}: "
         f"{elections} elections ({rows[0].goal}), {puts:,} puts at {rate:,.0f}/s, {errors} errors, "

@@ -26,7 +26,6 @@ from bench.large.run import SHAPES, Shape, live
 from bench.large.sides import Assent, Etcd
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdFailed, etcd_version
-from bench.summary import table
 from tests.harness.process_cluster import ROOT, ClusterFailed
 
 RESULTS = ROOT / "bench" / "results" / "large.json"
@@ -55,6 +54,27 @@ WRITE_TARGETS = {"puts of 8 callers": 0.9, "written": 1.3, "backup": 1.0}
 LIMITS = {"memory for a byte": 1.25, "elections": 0, "long turns of a leader": 0}
 
 Runs = Sequence[Mapping[str, float]]
+
+
+def table(rows: Sequence[Row]) -> Iterator[str]:
+    """Returns a Markdown table. Its columns are padded, to be readable in a terminal, too."""
+    cells = [("figure", "Assent", "beside it", "ratio"), *map(_cells, rows)]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    for number, line in enumerate(cells):
+        yield f"| {' | '.join(map(str.ljust, line, widths))} |"
+        if number == 0:
+            yield f"|{'---|' * len(widths)}"
+
+
+def _cells(row: Row) -> tuple[str, ...]:
+    peers = "" if row.peer is None or row.peer_value is None else f"{_short(row.peer_value)} {row.peer}"
+    ratio = f"{row.value / row.peer_value:.2f}" if row.peer_value else ""
+    return row.name, f"{_short(row.value)} {row.unit}", peers, ratio
+
+
+def _short(value: float) -> str:
+    """Rounds to a whole number from 100 on, and to two places below."""
+    return f"{value:,.0f}" if value >= 100 or value == int(value) else f"{value:.2f}"
 
 
 def rows_of(shape: Shape, ours: Runs, theirs: Runs, peer: str | None) -> list[Row]:

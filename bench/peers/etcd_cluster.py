@@ -2,9 +2,6 @@
 
 Knows etcd's flags and its JSON gateway, and nothing of Assent. Every node that is started is ended by its
 own process id, however the run ends.
-
-By hand: `python -m bench.peers.etcd_cluster` starts a cluster, prints the leader's URL and holds it until
-Ctrl-C.
 """
 
 import base64
@@ -15,7 +12,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -180,22 +176,3 @@ def put_once(url: str, key: bytes, value: bytes, timeout_seconds: float) -> bool
     except OSError, ValueError, urllib.error.URLError:
         return False
     return True
-
-
-def main() -> int:
-    binary = find_etcd()
-    if binary is None:
-        print("etcd was not found: set ETCD to its binary, or see bench/README.md", file=sys.stderr)
-        return 1
-    with (
-        tempfile.TemporaryDirectory(prefix="assent-bench-etcd-") as directory,
-        contextlib.suppress(KeyboardInterrupt),
-        EtcdCluster(binary, Path(directory)) as cluster,
-    ):
-        print(cluster.urls[cluster.wait_for_leader(START_SECONDS)], flush=True)
-        signal.pause()
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

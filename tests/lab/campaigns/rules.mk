@@ -3,8 +3,6 @@
 # Only the command line names a campaign: some systems have a NAME in the environment.
 NAME   :=
 PICKS  ?= 24
-FIGURES := footprint command_line metrics_scrape catch_up distant_elections elections deployed.fleet \
-  feature_costs silent_dns archive
 
 # A campaign is a rule campaign-NAME. The lines with ## above it are its entry in the list.
 
@@ -152,11 +150,6 @@ campaign-kills: $(VENV)/.test
 campaign-mutants: $(VENV)/.test
 	$(BIN)/python -m tests.promises.mutants --jobs $(WORKERS)
 
-## [COUNT=50] [SEED=1] [WITHOUT=COUNT:SEED] Cosmic Ray's mutants of founding, votes, reads, sessions and
-## forwarding, drawn at random, against their nearest tests; some minutes
-campaign-mutation: $(VENV)/.test $(VENV)/.tool-cosmic-ray
-	$(BIN)/python -m tests.lab.campaigns.mutation --count $(or $(COUNT),50) --seed $(or $(SEED),1) --without $(WITHOUT)
-
 ## Measure which branches of raft/ the tests run; fails below 97 %
 campaign-coverage: $(VENV)/.test
 	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
@@ -236,16 +229,6 @@ campaign-large: $(VENV)/.run
 ## ten minutes; needs golang-go and golang-etcd-server-dev
 campaign-growth: $(VENV)/.run
 	$(BIN)/python -m bench.growth $(if $(AXES),--axes $(AXES))
-
-## Measure the figures of bench/README.md; up to two hours
-# If a program misses its target, the others still run. The table at the end shows it.
-campaign-figures: $(VENV)/.run
-	-$(BIN)/python -m bench.deployed
-	-for each in $(FIGURES); do $(BIN)/python -m bench.$$each; done
-	-$(BIN)/python -m bench.failover --etcd
-	-$(BIN)/python -m bench.failover --clean
-	-$(BIN)/python -m bench.steady --seconds 1800
-	$(BIN)/python -m bench.summary
 
 ## Kill the leader 20 times; fails if the next put takes more than 350 ms (median); then
 ## restart it cleanly 20 times; fails if the slowest put takes more than 100 ms (median)

@@ -17,7 +17,6 @@ from bench.deployed.results import PUBLISHED, Measured, Part, read_parts
 from bench.deployed.rows import FLEET_ROWS, ROWS, WATCHED
 from bench.deployed.trials import Figures, Window
 
-DEADLINE_SECONDS = 120
 RUN = [sys.executable, "-m", "bench.deployed", "--rounds", "1"]
 
 
@@ -120,27 +119,6 @@ def test_one_odd_round_of_a_run_does_not_reach_the_published_range():
         return replace(whole, rows=[replace(row, ours=ours, base=[replace(row.base[0], rate=1)] * 3)])
 
     assert publish.merged([run(5, 1, 2), run(3, 3, 0.1)]).rows[0].ratios == [2, 3]
-
-
-def test_a_machine_without_tools_measures_what_it_can_and_names_the_rest(tmp_path):
-    output = tmp_path / "rows.json"
-    words = ["--seconds", "0.1", "--rows", "proxy single get", "own single get", "--output", str(output)]
-    ended = subprocess.run(
-        [*RUN, *words],
-        cwd=ROOT,
-        env=os.environ | {"PATH": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_SECONDS,
-    )
-    assert ended.returncode == 0, ended.stderr
-    parts = read_parts(output)
-    assert list(parts) == ["own"]
-    for part in parts.values():
-        [[measured]] = [row.ours for row in part.rows]
-        assert measured.rate > 0 and 0 < measured.voter_us <= measured.busiest_us < measured.cpu_us
-    assert parts["own"].rows[0].ratio is None
-    assert "loopback" in ended.stdout and "openssl is missing" in ended.stdout
 
 
 def test_nothing_is_left_after_ctrl_c(tmp_path):

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from itertools import accumulate, pairwise
 
 from actors import Actor, Address, Codec, ManualClock, MemoryNetwork, System
-from bench.elections import SPREADS_MS, Trial, measure, percentile, svg, table
 from raft.actor_messages import Campaign, LeaderContact
 from raft.election_timer_actor import ElectionActor
 from raft.message_tags import register_messages
+from tests.unit.paper.crashed_leader import measure, percentile
 
 TIMEOUT = 1.0
 
@@ -74,11 +74,8 @@ def test_a_leader_is_steady_while_its_heartbeats_come_within_the_timeout() -> No
 
 
 def test_the_time_without_a_leader_falls_with_the_spread_of_the_timeouts() -> None:
-    """Raft §9.3, figure 16: with hardly any randomness elections take seconds, with enough a few messages.
-
-    `python -m bench.elections` draws the figure, of more trials.
-    """
-    none, little, enough = (measure(spread, 30) for spread in (SPREADS_MS[0], SPREADS_MS[3], SPREADS_MS[5]))
+    """Raft §9.3, figure 16: with hardly any randomness elections take seconds, with enough a few messages."""
+    none, little, enough = (measure(spread, 30) for spread in ((150, 150), (150, 175), (150, 300)))
     assert percentile(none, 50) > 3 * percentile(little, 50)
     assert percentile(none, 90) > 1000
     # The earliest of four timeouts, and two rounds of messages.
@@ -87,14 +84,5 @@ def test_the_time_without_a_leader_falls_with_the_spread_of_the_timeouts() -> No
 
 def test_with_pre_votes_that_make_way_chance_decides_no_election() -> None:
     """Raft §9.3, dissertation 9.6: of nodes that campaign at the same moment, all but one make way."""
-    none, enough = (measure(spread, 30, pre_votes=True) for spread in (SPREADS_MS[0], SPREADS_MS[5]))
+    none, enough = (measure(spread, 30, pre_votes=True) for spread in ((150, 150), (150, 300)))
     assert none[-1] < 200 and enough[-1] < 300
-
-
-def test_the_figure_is_drawn_from_a_seed_alone() -> None:
-    """Raft §9.3, figure 16: who makes it again gets the same."""
-    times = {(150, 300): measure((150, 300), 3)}
-    assert times[(150, 300)] == sorted(Trial((150, 300), f"150-300-{trial}").run_ms() for trial in range(3))
-    assert table(times) == table({(150, 300): measure((150, 300), 3)})
-    assert table(times).splitlines()[2].startswith("| 150 to 300 |")
-    assert svg(times).count("<polyline") == 1

@@ -86,7 +86,7 @@ def test_a_run_that_does_not_end_fails(ran, tmp_path, monkeypatch):
 
 def test_each_campaign_runs_and_gets_only_options_that_it_has():
     commands = runs.commands(seed=7)
-    targets = {target for target, *_ in commands.values()} | {f"campaign-{each}" for each in runs.LEFT_OUT}
+    targets = {target for target, *_ in commands.values()}
     assert targets == {"sim", "lab", *re.findall(r"(?m)^(campaign-\w+):", runs.RULES)}
     assert commands["endurance"] == ["campaign-endurance", "MINUTES=120", "SEED=7"]
     assert {*runs.recorded(), *" ".join(runs.NEEDS.values()).split()} <= set(commands)

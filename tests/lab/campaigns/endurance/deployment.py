@@ -16,6 +16,7 @@ from typing import Final
 
 import psutil
 
+from tests.harness.disk_use import disk_bytes
 from tests.lab.campaigns.endurance.clients import Plan
 from tests.lab.campaigns.endurance.outsiders import HTTP_PORT, USER
 from tests.lab.campaigns.endurance.program import CLOCK
@@ -131,18 +132,9 @@ class Deployment:
                     }
                     yield " ".join([name, *role]), each.pid, amounts
         for name in NODES:
-            yield name, self.lost_disks[name], {"disk": _size_bytes(self._data_of(name))}
-        yield "archiver", 0, {"disk": _size_bytes(self.hosts["backup"].outside(self.archive))}
-        yield "temporary files", 0, {"disk": _size_bytes(Path(os.environ["TMPDIR"]))}
-
-
-def _size_bytes(directory: Path) -> int:
-    total = 0
-    for folder, _, names in os.walk(directory):
-        for name in names:
-            with suppress(FileNotFoundError):
-                total += os.stat(f"{folder}/{name}").st_blocks * 512
-    return total
+            yield name, self.lost_disks[name], {"disk": disk_bytes(self._data_of(name))}
+        yield "archiver", 0, {"disk": disk_bytes(self.hosts["backup"].outside(self.archive))}
+        yield "temporary files", 0, {"disk": disk_bytes(Path(os.environ["TMPDIR"]))}
 
 
 def _openssl(words: str) -> None:

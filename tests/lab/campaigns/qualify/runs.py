@@ -10,7 +10,6 @@ RECORD = Path(__file__).with_name("record.json")
 RULES = (ROOT / "tests/lab/campaigns/rules.mk").read_text(encoding="utf-8")
 # Each campaign's entry in the list, which names its options as [OPTION=default].
 ENTRIES = {name: text for text, name in re.findall(r"(?m)((?:^#.*\n)+)campaign-(\w+):", RULES)}
-LEFT_OUT = ("figures", "mutation")  # these measure, and give no verdict
 OPTIONS = {
     "slow": "MINUTES=30",
     "crowd": "SEED=334340",  # known to fail; new seeds could pass by luck, and hide the fault
@@ -49,8 +48,7 @@ def commands(seed):
     for name, entry in ENTRIES.items():
         options = {option: value for option, value in drawn.items() if f"[{option}=" in entry}
         options.update(each.split("=") for each in OPTIONS.get(name, "").split())
-        if name not in LEFT_OUT:
-            found[name] = [f"campaign-{name}", *(f"{option}={value}" for option, value in options.items())]
+        found[name] = [f"campaign-{name}", *(f"{option}={value}" for option, value in options.items())]
         if "[CLUSTER=1]" in entry:
             found[f"{name}-cluster"] = [*found[name], "CLUSTER=1"]
     return found

@@ -5,10 +5,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.fill_with_keys import disk_bytes
 from kvstore import protocol
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import OsFiles
+from tests.harness.disk_use import disk_bytes
 from tests.harness.memory_cluster import MemoryCluster
 
 PUTS, KEYS, VALUE_BYTES = 50_000, 500, 100

@@ -1,29 +1,16 @@
 """Simulates how long a cluster has no leader, by the spread of its election timeouts (Raft §9.3, figure 16).
 
-It uses pure cores, simulated time and a seed, so the same arguments always draw the same figure. The leader
+It uses pure cores, simulated time and a seed, so the same arguments always give the same times. The leader
 of five nodes crashes at a random moment between two heartbeats. A message takes 6 to 9 ms, so a question and
 its answer take about 15 ms, as in the paper. The time from the crash to the next leader is measured.
-
-    python -m bench.elections                          the table
-    python -m bench.elections --svg FILE               also the figure
-    python -m bench.elections --distances              nodes that are far apart, with the actors of production
-
-For distances, the leader's process ends, its machine vanishes, or it stands still for 0.3 s.
-bench/simulated_distant_elections.py has the details.
 """
 
-import argparse
 import heapq
-import logging
 import random
-import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import count
-from pathlib import Path
 
-from bench import simulated_distant_elections
-from bench.svg import COLOURS, Axis, Line, figure
 from raft.core import Core, Role
 from raft.core.entries import NodeId
 from raft.core.membership import Configuration
@@ -31,14 +18,8 @@ from raft.core.messages import Message
 from raft.storage import MemoryStorage
 
 NODES = ("a", "b", "c", "d", "e")
-SPREADS_MS = ((150, 150), (150, 151), (150, 155), (150, 175), (150, 200), (150, 300))
-SHORTER_MS = ((12, 24), (25, 50), (50, 100), (100, 200), (150, 300))
 MESSAGE_MS = (6.0, 9.0)
 GIVE_UP_MS = 20_000.0
-ROUND_TRIPS_MS = (2, 35, 125, 250)
-ELECTION_TIMEOUTS_MS = (200, 400, 800, 1200)
-LOSS = 0.01
-LOSSY_MINUTES = 10
 
 
 @dataclass(slots=True)
@@ -150,78 +131,3 @@ def measure(timeout_ms: tuple[float, float], trials: int, *, pre_votes: bool = F
 
 def percentile(times: Sequence[float], percent: float) -> float:
     return times[min(len(times) - 1, int(len(times) * percent / 100))]
-
-
-def table(results: dict[tuple[int, int], list[float]]) -> str:
-    """Returns the table in Markdown."""
-    lines = ["| timeouts, ms | p10 | p50 | p90 | p99 | longest |", "|---|---|---|---|---|---|"]
-    for (low, high), times in results.items():
-        cells = [f"{percentile(times, percent):.0f}" for percent in (10, 50, 90, 99)]
-        longest = "none in 20 s" if times[-1] >= GIVE_UP_MS else f"{times[-1]:.0f}"
-        lines.append(f"| {low} to {high} | {' | '.join(cells)} | {longest} |")
-    return "\n".join(lines)
-
-
-def distance_table(trials: int) -> str:
-    """Returns a table in Markdown: what each election timeout costs at each distance."""
-    lines = [
-        "| round trip | election timeout | killed p50, p99 | vanished p50, p99 | elections: pauses | loss |",
-        "|---|---|---|---|---|---|",
-    ]
-    for round_trip_ms in ROUND_TRIPS_MS:
-        for timeout_ms in ELECTION_TIMEOUTS_MS:
-            setting = simulated_distant_elections.Setting(round_trip_ms, timeout_ms)
-            cells = [str(round_trip_ms), str(timeout_ms)]
-            for breaks in (True, False):
-                outages = [
-                    simulated_distant_elections.outage(setting, str(trial), breaks_connections=breaks)
-                    for trial in range(trials)
-                ]
-                times = sorted(1000 * each.seconds for each in outages)
-                cells.append(f"{percentile(times, 50):.0f}, {percentile(times, 99):.0f}")
-            pauses = sum(
-                simulated_distant_elections.elections_after_a_pause(setting, str(trial)) > 0
-                for trial in range(trials)
-            )
-            cells.append(f"{pauses} of {trials}")
-            lossy = replace(setting, loss=LOSS)
-            cells.append(str(simulated_distant_elections.elections_in(lossy, "lossy", 60 * LOSSY_MINUTES)))
-            lines.append(f"| {' | '.join(cells)} |")
-    return "\n".join(lines)
-
-
-DECADES = (10, 100, 1000, 10_000)
-TIMES = Axis(DECADES[0], GIVE_UP_MS, [(each, f"{each} ms") for each in DECADES], is_logarithmic=True)
-SHARES = Axis(0.0, 1.0, [(percent / 100, f"{percent} %") for percent in (0, 25, 50, 75, 100)])
-
-
-def svg(results: dict[tuple[int, int], list[float]]) -> str:
-    """Draws a line for each spread: the share of crashes after which there was a leader by that time."""
-    lines = []
-    for number, ((low, high), times) in enumerate(results.items()):
-        found = [(percentile(times, percent), percent / 100) for percent in range(101)]
-        points = [(time_ms, share) for time_ms, share in found if time_ms < GIVE_UP_MS]
-        lines.append(Line(f"{low} to {high} ms", points, COLOURS[number % len(COLOURS)]))
-    return figure(TIMES, SHARES, lines)
-
-
-def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.elections", description=__doc__)
-    parser.add_argument("--trials", type=int, default=1000, help="crashes for each spread")
-    parser.add_argument("--svg", type=Path, help="draw the figure into this file")
-    parser.add_argument("--distances", action="store_true", help="nodes that are far apart")
-    options = parser.parse_args(arguments)
-    if options.distances:
-        logging.disable()  # nodes tell of each role and lost connection
-        print(distance_table(options.trials))
-        return 0
-    spreads = {timeout_ms: measure(timeout_ms, options.trials) for timeout_ms in SPREADS_MS}
-    shorter = {timeout_ms: measure(timeout_ms, options.trials) for timeout_ms in SHORTER_MS}
-    print(table(spreads), table(shorter), sep="\n\n")
-    if options.svg is not None:
-        options.svg.write_text(svg(spreads), encoding="utf-8")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -4,9 +4,9 @@ from dataclasses import fields
 
 import pytest
 
-from bench.simulated_distant_elections import Setting, elections_after_a_pause, elections_in, outage
 from kvstore.node.config.settings import NodeSettings
 from raft.proposer.replica_settings import ReplicaSettings
+from tests.nightly.raft.distant_elections import Setting, elections_after_a_pause, elections_in, outage
 
 DEFAULTS = {field.name: field.default for field in fields(NodeSettings)}
 TRIALS = 20

@@ -1,1 +1,0 @@
-"""Requests in JSON beside the Python client."""
