@@ -22,7 +22,7 @@ from typing import Final
 
 from kvstore import client as assent
 from kvstore.client import AsyncWatch, WatchBatch
-from kvstore.client.engine.watch import size_bytes_of
+from kvstore.client.engine.watching.watch import size_bytes_of
 from kvstore.client.results import History
 from kvstore.etcd.contact import Contact
 from kvstore.etcd.errors import Refusal

@@ -12,7 +12,7 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Final
 
-from kvstore.client.engine.history_requests import HISTORY_BYTES
+from kvstore.client.engine.watching.history_requests import HISTORY_BYTES
 from kvstore.etcd.errors import NO_MEMORY, Refusal
 from kvstore.process.headroom import COPIES, NODE_FLOOR_BYTES, Headroom
 

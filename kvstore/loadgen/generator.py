@@ -23,8 +23,8 @@ import zmq
 
 from kvstore import protocol
 from kvstore.base.copyable_error import CopyableError
-from kvstore.client.engine.credentials import encrypt
-from kvstore.client.engine.hosts import connect, numeric_endpoint
+from kvstore.client.engine.wire.credentials import encrypt
+from kvstore.client.engine.wire.resolver import connect, numeric_endpoint
 from kvstore.loadgen.status import node_statuses
 from kvstore.loadgen.workloads import VALUES, CloseSessions, Connection, Gets, OpenSessions, Puts, Work
 lazy from kvstore.system.key_files import ClientKeys

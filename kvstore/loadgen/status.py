@@ -12,8 +12,8 @@ from typing import Any, Final
 import zmq
 
 from kvstore import protocol
-from kvstore.client.engine.credentials import encrypt
-from kvstore.client.engine.hosts import connect, numeric_endpoint
+from kvstore.client.engine.wire.credentials import encrypt
+from kvstore.client.engine.wire.resolver import connect, numeric_endpoint
 lazy from kvstore.system.key_files import ClientKeys
 
 STATUS_SECONDS: Final = 0.5

@@ -21,7 +21,7 @@ from kvstore.base.codes import WORK
 from kvstore.client import both
 from kvstore.client.arguments import Seconds, to_seconds, wrong
 from kvstore.client.both import AnyClient
-from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.engine.leasing.keepalive import BaseLease
 from kvstore.client.errors import NotHeld, is_outage
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import client_log

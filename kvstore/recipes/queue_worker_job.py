@@ -12,7 +12,7 @@ from typing import Any, Final, Self
 from kvstore.base.codes import DONE_WITH
 from kvstore.client.both import AnyClient
 from kvstore.client.callbacks import error_text
-from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.engine.leasing.keepalive import BaseLease
 from kvstore.client.errors import NotHeld
 from kvstore.client.logger import client_log, log_loss
 from kvstore.client.ops.recipes import decided, recipe_call

@@ -17,7 +17,7 @@ import zmq
 
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client
-from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.wire.credentials import encrypt
 from kvstore.client.range_results import decode_range
 from kvstore.errors import AssentError, SpaceExceeded
 from kvstore.system.key_files import read_client_keys

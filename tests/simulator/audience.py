@@ -15,13 +15,12 @@ from typing import Protocol
 
 from actors.memory_transport import MemoryClient, MemorySubscriber
 from kvstore import errors
-from kvstore.client.engine import watch as watch_state
-from kvstore.client.engine import watch_queues
-from kvstore.client.engine import watches as watching
 from kvstore.client.engine.core import ClientCore
-from kvstore.client.engine.subscribers import MIN_PULSED_STREAMS
-from kvstore.client.engine.watch import TreeWatch
-from kvstore.client.engine.watches import Watch, Watches
+from kvstore.client.engine.watching import manager, queues
+from kvstore.client.engine.watching import watch as watch_state
+from kvstore.client.engine.watching.manager import Watch, Watches
+from kvstore.client.engine.watching.subscribers import MIN_PULSED_STREAMS
+from kvstore.client.engine.watching.watch import TreeWatch
 from kvstore.client.ops.tree import tree_path
 from kvstore.client.results import WatchBatch
 from kvstore.protocol.key_paths import is_at_or_below
@@ -486,7 +485,7 @@ class Spectator:
 
     def _see_to_end(self) -> None:
         watch = self._watch
-        if watch is None or watch.phase is not watching.Phase.ENDED or watch.queue:
+        if watch is None or watch.phase is not watch_state.Phase.ENDED or watch.queue:
             return
         if not isinstance(watch.error, errors.Compacted):
             raise Violation(f"{self._record.name} ended with {watch.error!r}")
@@ -500,7 +499,7 @@ class Spectator:
 
     def _break_off(self, watch: Watch) -> None:
         """Go on where this one was, now and then with another client; or watch something else."""
-        if watch is not self._watch or self._audience.is_closing or watch.phase is watching.Phase.ENDED:
+        if watch is not self._watch or self._audience.is_closing or watch.phase is watch_state.Phase.ENDED:
             return
         revision = watch.revision  # all up to here was taken, says the library
         if watch.is_established and revision <= self._audience.model.revision:
@@ -550,7 +549,7 @@ def bounded_watches(swarm: Swarm) -> Iterator[None]:
     """In runs with tiny queues a watch is full when a few batches wait for their consumer; in runs with
     crowds a stream has one from its first subscriber on."""
     before, pause_seconds = watch_state.MAX_BATCHES, streams.PAUSE_SECONDS_PER_SUBSCRIBER
-    for module in (watching, watch_queues, watch_state):
+    for module in (manager, queues, watch_state):
         vars(module)["MAX_BATCHES"] = FEW_BATCHES if swarm.tiny_queues else before
     pulse_bytes = hub.PULSE_BYTES
     if swarm.tiny_queues:
@@ -560,7 +559,7 @@ def bounded_watches(swarm: Swarm) -> Iterator[None]:
     try:
         yield
     finally:
-        for module in (watching, watch_queues, watch_state):
+        for module in (manager, queues, watch_state):
             vars(module)["MAX_BATCHES"] = before
         vars(streams)["PAUSE_SECONDS_PER_SUBSCRIBER"] = pause_seconds
         vars(hub)["PULSE_BYTES"] = pulse_bytes

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvstore.client.engine.link import Link
+from kvstore.client.engine.routing.link import Link
 from kvstore.gateway.alarms.members_behind import MembersBehind
 from kvstore.state_machine.lease_expiry import LeaseExpiry
 from raft.actor_messages import Reason

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.client.engine.watches import Watch, Watches
+from kvstore.client.engine.watching.manager import Watch, Watches
 from kvstore.store.change_history import History, HistoryPage
 from kvstore.watch.hub import WatchHub
 from raft.applier.applier_actor import ApplierActor

@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 import pytest
 
-from kvstore.client.engine.watch import Subscriber
-from kvstore.client.engine.watch_messages import Messages
+from kvstore.client.engine.watching.decoder import Messages
+from kvstore.client.engine.watching.watch import Subscriber
 from kvstore.protocol.watch import StreamHeader, decode_pulse
 from kvstore.watch.hub import Frame, WatchHub
 from kvstore.watch.streams import Stream

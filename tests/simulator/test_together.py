@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvstore import protocol
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.results import WatchBatch
 from kvstore.gateway.alarms.space_alarm import SpaceAlarm
 from kvstore.state_machine import children

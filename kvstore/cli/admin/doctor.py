@@ -26,7 +26,7 @@ from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.system.this_system import socket_file_family
 lazy from kvstore.client import Client, ClusterMismatch, KeptPath
-lazy from kvstore.client.engine.hosts import numeric_endpoint
+lazy from kvstore.client.engine.wire.resolver import numeric_endpoint
 lazy from kvstore.protocol.endpoints import parse_endpoint
 
 _COLOURS: Final = {OK: "green", WARNING: "yellow", ERROR: "red"}

@@ -15,7 +15,7 @@ from kvstore.cli.progress import Progress
 from kvstore.errors import AssentError, Unreachable
 from kvstore.health.findings import stranger_remedy
 lazy from kvstore.client import Alarm, Client, ClusterMismatch, NodeStatus
-lazy from kvstore.client.engine.hosts import numeric_endpoint
+lazy from kvstore.client.engine.wire.resolver import numeric_endpoint
 lazy from kvstore.health.repairs import remarks
 lazy from kvstore.protocol.endpoints import parse_endpoint
 

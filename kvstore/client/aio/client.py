@@ -18,7 +18,7 @@ from kvstore.client.aio.requester import AsyncRequester
 from kvstore.client.aio.watch import AsyncClusterWatch, AsyncStampedWatch, AsyncWatch
 from kvstore.client.arguments import Seconds, check_function
 from kvstore.client.common.client import CLOSE_SECONDS, STATUS_ALL_SECONDS, OnBatch, OnEnd
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.fork import notice_fork
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls

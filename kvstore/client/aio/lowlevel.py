@@ -19,7 +19,7 @@ from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, C
 from kvstore.protocol.limits import Bound
 lazy from kvstore.client.aio.client import AsyncClient  # noqa: F401 - a base class names it
 lazy from kvstore.client.aio.private_link import PrivateLink
-lazy from kvstore.client.engine.watches import Watches
+lazy from kvstore.client.engine.watching.manager import Watches
 lazy from kvstore.system.key_files import ClientKeys
 
 

@@ -10,7 +10,7 @@ from kvstore.client.aio.client import AsyncClient
 from kvstore.client.aio.watch import AsyncWatch
 from kvstore.client.arguments import Seconds
 from kvstore.client.common.namespace import OfPart
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.namespace import consistency_of, has_keys

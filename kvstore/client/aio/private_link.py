@@ -12,7 +12,7 @@ from typing import Final
 
 from actors.private_stream import PrivateStream, connect
 from kvstore.client.engine.engine import Engine
-from kvstore.client.engine.sockets import MAX_REPLY_BYTES, MAX_UNSENT_FRAMES
+from kvstore.client.engine.wire.sockets import MAX_REPLY_BYTES, MAX_UNSENT_FRAMES
 
 _READ_BYTES: Final = 4 << 20  # before others have their turn
 

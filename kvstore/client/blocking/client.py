@@ -17,7 +17,7 @@ from kvstore.client.blocking.lowlevel import LowLevel
 from kvstore.client.blocking.requester import Requester
 from kvstore.client.blocking.watch import BlockingClusterWatch, BlockingWatch, StampedWatch
 from kvstore.client.common.client import CLOSE_SECONDS, STATUS_ALL_SECONDS, OnBatch, OnEnd
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.ops import kv, tree
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.call import Call
@@ -35,7 +35,7 @@ from kvstore.protocol.watch import ClusterEvent
 from kvstore.system.lease_clock import lease_now
 lazy from kvstore.client.blocking.leases import Lease, LeaseKeeper
 lazy from kvstore.client.blocking.namespace import ClientOfPart
-lazy from kvstore.client.engine.keepalive import renew_if_late
+lazy from kvstore.client.engine.leasing.keepalive import renew_if_late
 lazy from kvstore.client.ops.atomic import Attempt, Attempts
 
 type Function[Result] = Callable[[on_demand.Attempt[Client]], Result]

@@ -10,7 +10,7 @@ from kvstore.client.arguments import Seconds
 from kvstore.client.blocking.client import Client
 from kvstore.client.blocking.watch import BlockingWatch
 from kvstore.client.common.namespace import OfPart
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import Consistency
 from kvstore.client.ops.namespace import consistency_of, has_keys

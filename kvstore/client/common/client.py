@@ -13,14 +13,15 @@ from functools import partial
 from typing import Any, ClassVar, Final, Self
 
 from kvstore import client as on_demand  # it imports a class when that is first used
+from kvstore.base.default_endpoints import endpoints_of_test
 from kvstore.client import both
 from kvstore.client.arguments import Seconds, check_function, to_seconds
 from kvstore.client.both import AnyClient
 from kvstore.client.engine.core import DEFAULT_MAX_OUTSTANDING
-from kvstore.client.engine.credentials import Keys, keys_of_copy, read_keys
 from kvstore.client.engine.engine import Engine
-from kvstore.client.engine.watch import TreeWatch, Watch
-from kvstore.client.engine.write_guard import WriteGuard, endpoints_of_test, guard_of_default
+from kvstore.client.engine.watching.watch import TreeWatch, Watch
+from kvstore.client.engine.wire.credentials import Keys, keys_of_copy, read_keys
+from kvstore.client.engine.write_guard import WriteGuard, guard_of_default
 from kvstore.client.fork import Resumers, register
 from kvstore.client.ops import kv
 from kvstore.client.ops.methods import Methods

@@ -8,7 +8,7 @@ from typing import Any, Generic, cast
 from kvstore.client.both import AnyClient
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import Change
-lazy from kvstore.client.engine.links import Links
+lazy from kvstore.client.engine.routing.pool import Links
 
 
 class BaseLowLevel(Generic[AnyClient]):  # noqa: UP046

@@ -7,7 +7,6 @@ import os
 from typing import NamedTuple
 
 from kvstore.base.default_endpoints import VARIABLE, path_of_test_file, read_test_file
-from kvstore.base.default_endpoints import endpoints_of_test as endpoints_of_test
 from kvstore.client.ops.call import CHANGES, Call
 from kvstore.errors import BadRequest
 

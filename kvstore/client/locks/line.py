@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 
 from kvstore import protocol
 from kvstore.base.codes import WAIT
-from kvstore.client.engine.keepalive import BaseLease
+from kvstore.client.engine.leasing.keepalive import BaseLease
 from kvstore.client.engine.timeouts import MAX_LAG_SECONDS
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import Span, contends, find_all

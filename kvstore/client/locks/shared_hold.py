@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, ClassVar, Final, NamedTuple
 
-from kvstore.client.engine.keepalive import RENEWALS_PER_TTL, BaseLease, Flag, Held, renew_if_late
+from kvstore.client.engine.leasing.keepalive import RENEWALS_PER_TTL, BaseLease, Flag, Held, renew_if_late
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import name_holder
 from kvstore.client.locks.line import Contender, ContenderMaker

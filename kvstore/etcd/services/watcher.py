@@ -14,7 +14,7 @@ from typing import Any, Final
 from kvstore import client
 from kvstore.base.codes import MAX_KEY_BYTES
 from kvstore.client import WatchBatch
-from kvstore.client.engine.watch import size_bytes_of
+from kvstore.client.engine.watching.watch import size_bytes_of
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.etcd.errors import DENIED, INVALID_TOKEN, NO_NAME, Refusal, refusal_of

@@ -90,8 +90,8 @@ def test_what_is_large_is_done_while_heartbeats_go_out(tmp_path: Path, monkeypat
     monkeypatch.setattr(protocol, "WATCH_SILENCE_SECONDS", HANG_SECONDS)
     # Nor may it give up a page. Unlike a real node, one that counts finishes every page, however late, so the
     # pages that nobody waits for would make the next ones late, too.
-    for module in ("watch", "watch_queues"):
-        monkeypatch.setattr(f"kvstore.client.engine.{module}.PAGE_SECONDS", HANG_SECONDS)
+    for module in ("watch", "queues"):
+        monkeypatch.setattr(f"kvstore.client.engine.watching.{module}.PAGE_SECONDS", HANG_SECONDS)
     with (
         CountedCluster(tmp_path, arguments=ARGUMENTS) as cluster,
         Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client,

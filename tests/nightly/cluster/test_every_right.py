@@ -16,7 +16,7 @@ import zmq
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.client import Client, Compare, KeyChange, KeyValue, Operation, PermissionDenied, Plan, Right
-from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.wire.credentials import encrypt
 from kvstore.etcd.passwords import hashed
 from kvstore.etcd.proxy import member_number
 from kvstore.etcd.services.table import BY_GATEWAY_PATH

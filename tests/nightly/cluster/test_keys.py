@@ -11,7 +11,7 @@ import zmq
 from bench.harness import raise_descriptor_limit
 from kvstore.cli import exit_codes
 from kvstore.client import Client, KeyRefused
-from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.wire.credentials import encrypt
 from kvstore.system.key_files import (
     ClientKeys,
     ClusterKeys,

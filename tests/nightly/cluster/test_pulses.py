@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import AsyncClient, Client, ClusterMismatch
-from kvstore.client.engine.watch_messages import Messages
+from kvstore.client.engine.watching.decoder import Messages
 from kvstore.etcd.proto.messages import WatchProgressRequest, WatchRequest
 from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services import watcher

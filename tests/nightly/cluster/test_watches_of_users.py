@@ -9,7 +9,7 @@ import zmq
 
 from kvstore.cli import exit_codes
 from kvstore.client import AsyncClient, Client, PermissionDenied
-from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.wire.credentials import encrypt
 from kvstore.protocol import CLUSTER_TOPIC
 from kvstore.system.key_files import ClientKeys, new_pair, write_client_keys
 from tests.harness.encrypted_cluster import KeyedCluster

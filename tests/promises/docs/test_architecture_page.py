@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from kvstore.client.engine.link import LinkState
-from kvstore.client.engine.watch import Phase
+from kvstore.client.engine.routing.link import LinkState
+from kvstore.client.engine.watching.watch import Phase
 from tests.promises.docs.markdown import ROOT, section, table
 
 PAGE = ROOT / "docs/architecture.md"

@@ -7,8 +7,8 @@ from random import Random
 from typing import Any
 
 from actors.memory_transport import MemoryFrame
-from kvstore.client.engine.keepalive import BaseLease
-from kvstore.client.engine.watches import Phase, Watch
+from kvstore.client.engine.leasing.keepalive import BaseLease
+from kvstore.client.engine.watching.manager import Phase, Watch
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.line import Contender, Turn
 from kvstore.client.ops.call import Call

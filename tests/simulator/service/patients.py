@@ -6,8 +6,8 @@ They use the client library's engine, and its rules for renewing leases.
 from collections.abc import Callable
 from functools import partial
 
-from kvstore.client.engine.keepalive import Held, LeaseRenewal
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.leasing.keepalive import Held, LeaseRenewal
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.leases import grant_call

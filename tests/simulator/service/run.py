@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from functools import partial
 from random import Random
 
-from kvstore.client.engine.watches import Watch
+from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.health.doctor_checks import check

@@ -3,7 +3,7 @@
 import asyncio
 
 from kvstore.client import AsyncClient, Client
-from kvstore.client.engine import keepalive
+from kvstore.client.engine.leasing import keepalive
 from tests.harness.process_cluster import ProcessCluster
 
 

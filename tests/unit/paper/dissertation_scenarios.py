@@ -186,7 +186,7 @@ DISSERTATION = (
         "6.1, 6.2",
         "clients find the cluster and the leader",
         (
-            "unit/kvstore/client/engine/test_links.py::test_the_other_endpoints_are_tried_when_the_first_does_not_answer",
+            "unit/kvstore/client/engine/routing/test_pool.py::test_the_other_endpoints_are_tried_when_the_first_does_not_answer",
             "unit/kvstore/client/engine/test_core.py::test_a_redirect_keeps_session_and_sequence_and_costs_no_pause",
             "unit/kvstore/node/test_memory_cluster.py::test_a_follower_names_the_leader_and_its_endpoint",
         ),

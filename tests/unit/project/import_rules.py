@@ -174,7 +174,13 @@ TABLE = {
         (*SERVICE, *MACHINE, "kvstore.client"),
         PURE | {"msgpack", "os", "pathlib", "random", "time", "warnings"},
     ),
-    "kvstore/client/engine": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING | {"zmq", "msgpack"}),
+    "kvstore/client/engine": Room((*SERVICE, *MACHINE, "kvstore.client"), PURE | {"os", "random", "sys"}),
+    # These are given the time and a wire, so that the simulator can run them.
+    "kvstore/client/engine/calls": Room((*SERVICE, "kvstore.client"), PURE | {"random"}),
+    "kvstore/client/engine/routing": Room((*SERVICE, *MACHINE, "kvstore.client"), PURE | {"copy", "random"}),
+    "kvstore/client/engine/watching": Room((*SERVICE, "kvstore.client"), PURE | {"os"}),
+    "kvstore/client/engine/leasing": Room((*SERVICE, *MACHINE, "kvstore.client"), PURE | {"os"}),
+    "kvstore/client/engine/wire": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING | {"zmq"}),
     # Only type checkers import asyncio.
     "kvstore/client/both.py": Room(("kvstore.client",), PURE | {"asyncio"}),
     "kvstore/client/history": Room((*SERVICE, "kvstore.client"), PURE | {"datetime"}),
@@ -192,14 +198,14 @@ TABLE = {
         PURE | {"pathlib", "secrets"},
     ),
     # Nodes and clients look up host names in the same way. It is loaded only for endpoints that have a name.
-    "kvstore/client/engine/hosts.py": Room(
+    "kvstore/client/engine/wire/resolver.py": Room(
         (*SERVICE, "kvstore.client", "actors.host_lookup"), PURE | {"zmq"}
     ),
-    "kvstore/client/engine/sockets.py": Room(
+    "kvstore/client/engine/wire/sockets.py": Room(
         (*SERVICE, *MACHINE, "kvstore.client", "actors.libzmq_start_check"), ANYTHING | {"zmq"}
     ),
     "kvstore/client/aio/private_link.py": Room(("kvstore.client", "actors.private_stream"), ANYTHING),
-    "kvstore/client/common": Room((*SERVICE, "kvstore.client"), PURE),
+    "kvstore/client/common": Room((*SERVICE, "kvstore.base.default_endpoints", "kvstore.client"), PURE),
     "kvstore/client/blocking": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     "kvstore/client/aio": Room((*SERVICE, *MACHINE, "kvstore.client"), ANYTHING),
     "kvstore/loadgen": Room(
@@ -498,4 +504,5 @@ TABLE["kvstore/http/monitor"] = Room(
     tuple(ours + ".monitor" * (ours == "kvstore.http") for ours in TABLE["kvstore/http"].ours),
     TABLE["kvstore/http"].beyond,
 )
+SUBJECTS |= {folder: "kvstore/client/engine" for folder in TABLE if "client/engine/" in folder}
 SUBJECTS |= {f"kvstore/system/{system}": "kvstore/system" for system in ("posix", "windows")}

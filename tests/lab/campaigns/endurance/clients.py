@@ -21,7 +21,7 @@ from typing import Final
 import zmq
 
 from kvstore.client import AssentError, AsyncClient, Client, Compacted, QuotaExceeded
-from kvstore.client.engine import sockets
+from kvstore.client.engine.wire import sockets
 from kvstore.recipes import Cache, Counter, Queue, QueueEmpty, RateLimit, Schedule, Semaphore
 from tests.lab.campaigns.endurance.journal import DONE, OWED, Journal
 from tests.lab.campaigns.endurance.outsiders import USER, Browser, EtcdClient

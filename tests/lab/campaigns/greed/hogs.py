@@ -17,7 +17,7 @@ import zmq.asyncio
 from actors.transport import topic_cost
 from kvstore import protocol
 from kvstore.client import AssentError, AsyncClient, TooManyLeases
-from kvstore.client.engine.credentials import encrypt
+from kvstore.client.engine.wire.credentials import encrypt
 from kvstore.etcd.proto import admin
 from kvstore.etcd.proto import messages as etcd
 from kvstore.etcd.proto.codec import encode

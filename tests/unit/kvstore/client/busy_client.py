@@ -12,8 +12,8 @@ from collections import Counter
 
 import zmq
 
-from kvstore.client.engine import sockets
-from kvstore.client.engine.sockets import Connections
+from kvstore.client.engine.wire import sockets
+from kvstore.client.engine.wire.sockets import Connections
 from tests.harness.systems import allow_all_files, forbid_core_files
 from tests.unit.actors.by_hand import PING, FarEnd, message
 from tests.unit.actors.world import DEADLINE_SECONDS

@@ -102,8 +102,15 @@ def test_a_put_is_interrupted_at_each_line(client):
 @pytest.mark.nightly
 def test_the_first_put_of_a_client_is_interrupted_at_each_line(cluster, client):
     """It opens a connection and a session. Where libzmq's sockets are half made, they are left to Python."""
-    parts = "failover.py", "leader_search.py", "link.py", "link_health.py", "reasons.py", "session_opener.py"
-    interrupter = Interrupter("core.py", "links.py", "session.py", "engine.py", "waiting_threads.py", *parts)
+    parts = (
+        "failover.py",
+        "leader_search.py",
+        "link.py",
+        "link_health.py",
+        "deadline_errors.py",
+        "session_opener.py",
+    )
+    interrupter = Interrupter("core.py", "pool.py", "session.py", "engine.py", "waiting_threads.py", *parts)
     for number in interrupter.rounds():
         with Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as new:
             with interrupter:
@@ -144,8 +151,8 @@ def test_the_write_of_another_thread_goes_on_and_is_applied_once(cluster, client
 
 @pytest.mark.nightly
 def test_a_watch_misses_nothing_if_the_call_that_reads_its_socket_is_interrupted(cluster, client):
-    files = "engine/watches.py", "engine/watch.py", "engine/watch_messages.py", "engine/watch_queues.py"
-    files += "history_requests.py", "stream_health.py", "watch_nodes.py"
+    files = "watching/manager.py", "watching/watch.py", "watching/decoder.py", "watching/queues.py"
+    files += "history_requests.py", "stream_health.py", "node_choice.py"
     interrupter, written = Interrupter(*files), []
     with client.watch("/w") as watch, Client(cluster.endpoints) as writer:
         for _ in interrupter.rounds():

@@ -15,8 +15,9 @@ import zmq
 
 from kvstore.base.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable
-from kvstore.client.engine import sockets, standing
-from kvstore.client.engine.probe import WITH_KEYS, Greeting
+from kvstore.client.engine.routing import state_tracker
+from kvstore.client.engine.wire import sockets
+from kvstore.client.engine.wire.zmtp_greeting import WITH_KEYS, Greeting
 from kvstore.loadgen.generator import LoadSettings, run_load
 from kvstore.loadgen.status import node_status
 from kvstore.system.key_files import new_pair, write_client_keys
@@ -162,7 +163,7 @@ def test_a_watcher_whose_key_is_refused_says_so_once_and_goes_on_with_a_new_file
     caplog: pytest.LogCaptureFixture,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(standing, "REFUSED_SECONDS", 0.0)
+    monkeypatch.setattr(state_tracker, "REFUSED_SECONDS", 0.0)
     with Client(keys=key_file, timeout_seconds=WAIT_SECONDS) as client, client.watch("/a") as watch:
         doorkeeper.pair = new_pair()
         renew(cluster)

@@ -10,8 +10,8 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client
-from kvstore.client.engine.batching import frame_timeout_milliseconds
-from kvstore.client.engine.keepalive import Held, LeaseRenewal
+from kvstore.client.engine.calls.batching import frame_timeout_milliseconds
+from kvstore.client.engine.leasing.keepalive import Held, LeaseRenewal
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.leases import keep_alive_call
 from kvstore.client.results import (

@@ -11,7 +11,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.watch import _call
-from kvstore.client.engine.keepalive import Held
+from kvstore.client.engine.leasing.keepalive import Held
 from kvstore.recipes.background_steps import CallBack
 from kvstore.recipes.schedules.function import Call
 from kvstore.system.lease_clock import lease_now

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from kvstore.client.engine.watch import Watch
+from kvstore.client.engine.watching.watch import Watch
 from kvstore.client.results import WatchBatch
 from kvstore.etcd import unread, watch_counts
 from kvstore.etcd.proto.admin import AuthEnableRequest

@@ -92,7 +92,9 @@ def test_an_election_ends_no_stream():
 
 
 def test_a_watch_leaves_a_node_that_sends_heartbeats_and_applies_nothing(quick_beats, monkeypatch):
-    monkeypatch.setattr("kvstore.client.engine.stream_health.DEAD_SECONDS", 3600.0)  # or the client leaves
+    monkeypatch.setattr(
+        "kvstore.client.engine.watching.stream_health.DEAD_SECONDS", 3600.0
+    )  # or the client leaves
 
     async def scenario(proxy: CalledProxy) -> None:
         proxy.cluster.lead("n2")

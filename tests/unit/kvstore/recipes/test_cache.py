@@ -155,7 +155,9 @@ def test_messages_that_are_lost_are_made_good(either, cluster, writer):
 
 def test_it_leaves_a_node_that_lags(either, cluster, writer, monkeypatch):
     """Such a node is alive and says so, but its watchers live in the past."""
-    monkeypatch.setattr("kvstore.client.engine.stream_health.DEAD_SECONDS", 3600.0)  # or the client leaves
+    monkeypatch.setattr(
+        "kvstore.client.engine.watching.stream_health.DEAD_SECONDS", 3600.0
+    )  # or the client leaves
     monkeypatch.setattr(cache, "CHECK_SECONDS", 0.05)
     client = either.client(endpoints=[cluster.endpoints[1], cluster.endpoints[0]])
     either.do(client.put, "/app/a", "1")  # from now on it also reads from the leader

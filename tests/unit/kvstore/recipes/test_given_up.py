@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from kvstore.client import AsyncClient, Client, NotHeld
-from kvstore.client.engine.given_up import GivenUp
+from kvstore.client.engine.leasing.revocations import GivenUp
 from kvstore.client.errors import KeyRefused
 from kvstore.client.ops.leases import grant_call
 from kvstore.errors import AssentError, LeaseNotFound, OutcomeUnknown

@@ -9,8 +9,8 @@ from functools import partial
 from actors import MemorySubscriber
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, ClusterEvent
-from kvstore.client.engine.watch import ClusterWatch
-from kvstore.client.engine.watches import MAX_BATCHES, Phase
+from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase
+from kvstore.client.engine.watching.watch import ClusterWatch
 from kvstore.protocol import watch as watch_frames
 from kvstore.watch.hub import WatchHub
 from kvstore.watch.streams import PAUSE_SECONDS_PER_SUBSCRIBER

@@ -7,7 +7,7 @@ import msgpack
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client.engine.watches import MAX_BATCHES, Phase
+from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase
 from kvstore.protocol import prefix_range
 from kvstore.protocol import watch as watch_frames
 from tests.unit.kvstore.watch.watch_desk import Frame, WatchDesk

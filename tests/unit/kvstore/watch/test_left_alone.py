@@ -4,7 +4,7 @@ import pytest
 
 from actors.memory_transport import MemoryFrame
 from kvstore import protocol
-from kvstore.client.engine.watches import Phase
+from kvstore.client.engine.watching.manager import Phase
 from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol import Refusal
 from kvstore.protocol import watch as watch_frames

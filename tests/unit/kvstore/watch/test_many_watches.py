@@ -3,8 +3,8 @@
 import pytest
 
 from kvstore import protocol
-from kvstore.client.engine import history_requests, stream_health
-from kvstore.client.engine.watch import Phase, Watch
+from kvstore.client.engine.watching import history_requests, stream_health
+from kvstore.client.engine.watching.watch import Phase, Watch
 from kvstore.protocol import WATCH_SILENCE_SECONDS
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
 

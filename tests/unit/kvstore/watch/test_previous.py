@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import protocol
-from kvstore.client.engine.watches import MAX_BATCHES, Phase, Watch
+from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase, Watch
 from kvstore.client.results import Event
 from kvstore.protocol import PREV_KV, MalformedFrame, prefix_range
 from kvstore.protocol import watch as watch_frames

@@ -1,7 +1,7 @@
 """Watches beyond the bound of a node: they go elsewhere, or end with a reason, and never fall silent."""
 
 from kvstore import errors
-from kvstore.client.engine.watches import Phase
+from kvstore.client.engine.watching.manager import Phase
 from kvstore.watch.hub import WatchHub
 from tests.unit.kvstore.watch.watch_desk import WatchDesk, replace_watch_hub
 

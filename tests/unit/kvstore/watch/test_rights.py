@@ -24,8 +24,8 @@ from kvstore.base.codes import (
     TREE_ONLY,
     WRITES,
 )
-from kvstore.client.engine.watch import ClusterWatch, TreeWatch
-from kvstore.client.engine.watches import Phase, Watch, Watches
+from kvstore.client.engine.watching.manager import Phase, Watch, Watches
+from kvstore.client.engine.watching.watch import ClusterWatch, TreeWatch
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import is_at_or_below, normal_path, tree_range
 from kvstore.protocol.users import Right, user_body, user_tag_of

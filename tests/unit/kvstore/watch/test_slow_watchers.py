@@ -12,7 +12,7 @@ import zmq
 
 from actors import TransportLimits
 from kvstore import protocol
-from kvstore.client.engine.watches import Phase
+from kvstore.client.engine.watching.manager import Phase
 from kvstore.protocol import MAX_PUBLISHED_BYTES, prefix_range
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import stream_topic

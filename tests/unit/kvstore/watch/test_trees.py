@@ -5,8 +5,8 @@ import pytest
 
 from kvstore import protocol
 from kvstore.base.codes import TREE_ONLY
-from kvstore.client.engine.watch import TreeWatch
-from kvstore.client.engine.watches import Phase
+from kvstore.client.engine.watching.manager import Phase
+from kvstore.client.engine.watching.watch import TreeWatch
 from kvstore.protocol import PREV_KV, watch
 from kvstore.protocol.key_paths import tree_range
 from kvstore.protocol.watch import stream_topic

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import msgpack
 
 from kvstore import protocol
-from kvstore.client.engine.watches import Phase, Watch, Watches
+from kvstore.client.engine.watching.manager import Phase, Watch, Watches
 from kvstore.client.results import WatchBatch
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.store.change_history import MAX_SCANNED_VERSIONS

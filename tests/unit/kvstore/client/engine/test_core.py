@@ -5,8 +5,8 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.client import State
-from kvstore.client.engine.session import WINDOW
-from kvstore.client.engine.session_opener import RESTED_SECONDS
+from kvstore.client.engine.calls.session import WINDOW
+from kvstore.client.engine.calls.session_opener import RESTED_SECONDS
 from kvstore.client.ops.call import Call
 from kvstore.protocol import OK
 from tests.unit.kvstore.client.fake_wire import Desk, endpoint_of

@@ -52,7 +52,7 @@ def test_a_watch_at_a_node_that_lags_does_not_tell_what_its_client_has_seen(
 ) -> None:
     """A watch that has given up on the leader begins at its node's revision. The proxy corrects that."""
     if not waits_for_leader:
-        monkeypatch.setattr("kvstore.client.engine.history_requests.LEADER_WAIT_SECONDS", 0.0)
+        monkeypatch.setattr("kvstore.client.engine.watching.history_requests.LEADER_WAIT_SECONDS", 0.0)
 
     async def scenario(proxy: CalledProxy) -> None:
         proxy.cluster.lead("n2")

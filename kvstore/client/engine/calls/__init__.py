@@ -1,0 +1,1 @@
+"""A call from its start to its end."""

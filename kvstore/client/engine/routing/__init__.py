@@ -1,0 +1,1 @@
+"""Which node gets a call."""
