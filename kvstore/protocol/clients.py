@@ -5,7 +5,7 @@ Knows msgpack, but no sockets and no time. Decoders trust nobody: names are cut,
 
 from collections.abc import Iterable, Sequence
 from math import isfinite
-from typing import Any, Final, NamedTuple, get_type_hints
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -86,11 +86,6 @@ class NodeClients(NamedTuple):
     clients: list[ClientLoad]
     users: list[UserLoad]
     omitted: int  # clients beyond the first thousand
-
-
-_TYPES: Final = {
-    kind: list(get_type_hints(kind).values()) for kind in (Program, ClientLoad, UserLoad, PathLoad, Bound)
-}
 
 
 def busiest_first(load: ClientLoad | UserLoad) -> tuple[float, int, str]:
@@ -184,7 +179,7 @@ def _rows[Row: (Program, ClientLoad, UserLoad, PathLoad, Bound)](kind: type[Row]
 
 def _row[Row: (Program, ClientLoad, UserLoad, PathLoad, Bound)](kind: type[Row], item: object) -> Row:
     """Ignores further fields, which a later release may have."""
-    types = _TYPES[kind]
+    types = kind.__annotations__.values()
     fields: Sequence[Any] = item[: len(types)] if type(item) is list else ()
     if len(fields) != len(types) or not all(map(_is_of, fields, types)):
         raise MalformedFrame(f"a row of type {kind.__name__} has {', '.join(kind._fields)}")

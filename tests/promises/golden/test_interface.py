@@ -6,6 +6,7 @@ The example for plain ZeroMQ and the npm package are compared with their release
 
 import ast
 import importlib
+import inspect
 import re
 import shutil
 import subprocess
@@ -168,3 +169,16 @@ def test_a_change_of_arguments_is_noticed_if_it_breaks_a_call(
     old: str, new: str, is_compatible: bool
 ) -> None:
     assert accepts_all_calls(signature_of(old), signature_of(new)) is is_compatible
+
+
+@pytest.mark.parametrize("name", [*interface.MODULES, "assentd"])
+def test_each_public_name_has_a_signature(name: str) -> None:
+    """It evaluates the annotations, so none may name what only a type checker knows."""
+    module = importlib.import_module(name)
+    things = [getattr(module, each) for each in interface.exports(module)]
+    for kind in filter(inspect.isclass, things[:]):
+        things += [
+            inspect.getattr_static(kind, each, None) for each in (*interface.members(kind), "__init__")
+        ]
+    functions = [getattr(each, "fget", getattr(each, "__func__", each)) for each in things]
+    assert [inspect.signature(each) for each in functions if inspect.isfunction(each)]

@@ -1,6 +1,7 @@
 """The two clients have the same methods: who knows one knows the other."""
 
 import inspect
+from annotationlib import Format
 from typing import get_type_hints
 from unittest import mock
 
@@ -10,6 +11,10 @@ from kvstore import client as library
 from kvstore.client.common.client import BaseClient
 from kvstore.client.ops.cluster import AsyncCluster
 from kvstore.recipes import Counter
+
+
+def parameters(method):
+    return inspect.signature(method, annotation_format=Format.STRING).parameters
 
 
 def public_methods(kind: type) -> dict[str, object]:
@@ -31,7 +36,7 @@ def test_both_clients_have_the_same_methods_with_the_same_arguments(blocking: st
     assert ours.keys() == theirs.keys()
     for name, method in ours.items():
         if callable(method):
-            assert inspect.signature(method).parameters == inspect.signature(theirs[name]).parameters, name
+            assert parameters(method) == parameters(theirs[name]), name
 
 
 @pytest.mark.parametrize("name", [name for name in public_methods(BaseClient) if name != "lowlevel"])
