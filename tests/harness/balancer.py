@@ -102,7 +102,7 @@ async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 def confine(client: Any, instead: Callable[[str], str]) -> Any:
     """Makes a new client connect to `instead(endpoint)` for each endpoint that it was not given."""
-    connections, own = client._engine.connections, client._engine.core.links.configured
+    connections, own = client._engine.wire, client._engine.core.links.configured
 
     def redirected(open_: Callable[[int, str], None]) -> Callable[[int, str], None]:
         return lambda number, endpoint: open_(number, endpoint if endpoint in own else instead(endpoint))

@@ -130,10 +130,10 @@ class _Wire:
     def take_first(self, _):
         return False
 
-    def foresee(self, *_):
+    def prefetch_address(self, *_):
         pass
 
-    touch_all = foresee
+    touch_all = prefetch_address
 
 
 class _Client(AsyncClient):
@@ -158,7 +158,7 @@ class Program:
         self.last_frames = {}  # by direction: when the last frame arrives
         self._is_stirred = False
         self.loop.set_exception_handler(lambda _, context: world.failures.append(context))
-        world.patch.setattr("kvstore.client.engine.engine.Connections", partial(_Wire, self))
+        world.patch.setattr("kvstore.client.engine.engine.ZmqWire", partial(_Wire, self))
         self.client = _Client(ENDPOINT, timeout_seconds=TIMEOUT_SECONDS)
         self.client.world = world
 

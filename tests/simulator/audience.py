@@ -18,7 +18,7 @@ from kvstore import errors
 from kvstore.client.engine.core import ClientCore
 from kvstore.client.engine.watching import manager, queues
 from kvstore.client.engine.watching import watch as watch_state
-from kvstore.client.engine.watching.manager import Watch, Watches
+from kvstore.client.engine.watching.manager import Watch, WatchManager
 from kvstore.client.engine.watching.subscribers import MIN_PULSED_STREAMS
 from kvstore.client.engine.watching.watch import TreeWatch
 from kvstore.client.ops.tree import tree_path
@@ -124,7 +124,7 @@ class SimulatedWire:
             found.socket.close()
             del self._cluster.listeners[found.socket.name]
 
-    def foresee(self, endpoint: str) -> None:
+    def prefetch_address(self, endpoint: str) -> None:
         pass
 
     def close_all(self) -> None:
@@ -192,7 +192,7 @@ class Client:
             rng.shuffle(endpoints)
         self.core = ClientCore(endpoints, self.wire, rng=Random(rng.getrandbits(64)), max_outstanding=64)
         self.core.links.reads_near = endpoints[0] < endpoints[-1]  # every second client
-        self.watches = Watches(self.core, self.wire, lingers=cluster.swarm.many_watches)
+        self.watches = WatchManager(self.core, self.wire, lingers=cluster.swarm.many_watches)
         self._wake_at: float | None = None
         self._is_closed = False
 
@@ -485,7 +485,7 @@ class Spectator:
 
     def _see_to_end(self) -> None:
         watch = self._watch
-        if watch is None or watch.phase is not watch_state.Phase.ENDED or watch.queue:
+        if watch is None or watch.phase is not watch_state.WatchPhase.ENDED or watch.queue:
             return
         if not isinstance(watch.error, errors.Compacted):
             raise Violation(f"{self._record.name} ended with {watch.error!r}")
@@ -499,7 +499,11 @@ class Spectator:
 
     def _break_off(self, watch: Watch) -> None:
         """Go on where this one was, now and then with another client; or watch something else."""
-        if watch is not self._watch or self._audience.is_closing or watch.phase is watch_state.Phase.ENDED:
+        if (
+            watch is not self._watch
+            or self._audience.is_closing
+            or watch.phase is watch_state.WatchPhase.ENDED
+        ):
             return
         revision = watch.revision  # all up to here was taken, says the library
         if watch.is_established and revision <= self._audience.model.revision:

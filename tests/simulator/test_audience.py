@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.client.engine.watching.manager import Watch, Watches
+from kvstore.client.engine.watching.manager import Watch, WatchManager
 from kvstore.store.change_history import History, HistoryPage
 from kvstore.watch.hub import WatchHub
 from raft.applier.applier_actor import ApplierActor
@@ -19,14 +19,14 @@ Plant = Callable[[pytest.MonkeyPatch], None]
 
 
 def gaps_that_are_passed_over(patch: pytest.MonkeyPatch) -> None:
-    advance = Watches._advance
+    advance = WatchManager._advance
 
-    def careless(watches: Watches, watch: Watch, header: Any, batches: Any, now: float) -> None:
+    def careless(watches: WatchManager, watch: Watch, header: Any, batches: Any, now: float) -> None:
         if header.epoch == watch.epoch and header.sequence > watch.sequence:
             watch.sequence = header.sequence - (1 if batches else 0)
         advance(watches, watch, header, batches, now)
 
-    patch.setattr(Watches, "_advance", careless)
+    patch.setattr(WatchManager, "_advance", careless)
 
 
 def a_history_that_begins_one_too_late(patch: pytest.MonkeyPatch) -> None:
@@ -71,7 +71,7 @@ def consumers_that_are_believed_to_have_taken_what_waits(patch: pytest.MonkeyPat
 
 
 def full_watches_that_never_go_on(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Watches, "_resume", lambda watches, watch, now: None)
+    patch.setattr(WatchManager, "_resume", lambda watches, watch, now: None)
 
 
 MISSED = r"is not reliable: nothing of revision \d+"

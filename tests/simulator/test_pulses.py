@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from kvstore.client.engine.watching.decoder import Messages
+from kvstore.client.engine.watching.decoder import StreamDecoder
 from kvstore.client.engine.watching.watch import Subscriber
 from kvstore.protocol.watch import StreamHeader, decode_pulse
 from kvstore.watch.hub import Frame, WatchHub
@@ -34,9 +34,9 @@ def pulses_that_overtake_held_events(patch: pytest.MonkeyPatch) -> None:
 
 
 def clients_that_take_streams_outside_a_pulse_for_idle(patch: pytest.MonkeyPatch) -> None:
-    take_pulse = Messages._take_pulse
+    take_pulse = StreamDecoder._take_pulse
 
-    def credulous(messages: Messages, subscriber: Subscriber, parts: list[bytes], now: float) -> None:
+    def credulous(messages: StreamDecoder, subscriber: Subscriber, parts: list[bytes], now: float) -> None:
         take_pulse(messages, subscriber, parts, now)
         revision, positions = decode_pulse(*parts[1:])
         named = {topic for topic, _, _ in positions}
@@ -45,7 +45,7 @@ def clients_that_take_streams_outside_a_pulse_for_idle(patch: pytest.MonkeyPatch
                 watch = stream.watches[0]
                 messages._on_stream(stream, StreamHeader(watch.epoch, watch.sequence, revision), [], now)
 
-    patch.setattr(Messages, "_take_pulse", credulous)
+    patch.setattr(StreamDecoder, "_take_pulse", credulous)
 
 
 def test_watches_under_pulses_are_told_the_truth() -> None:

@@ -19,7 +19,7 @@ from kvstore.protocol.clients import MAX_CLIENTS, MAX_REPORTED_LIMITS, REPORT, C
 from kvstore.protocol.limits import Bound
 lazy from kvstore.client.aio.client import AsyncClient  # noqa: F401 - a base class names it
 lazy from kvstore.client.aio.private_link import PrivateLink
-lazy from kvstore.client.engine.watching.manager import Watches
+lazy from kvstore.client.engine.watching.manager import WatchManager
 lazy from kvstore.system.key_files import ClientKeys
 
 
@@ -47,7 +47,7 @@ class AsyncLowLevel(BaseLowLevel["AsyncClient"]):
         """Connects to the first endpoint through the door of the node whose child this process is."""
         self._client._running_loop()
         engine = self._client._engine
-        engine.connections.private = PrivateLink(door, self.links.configured[0], engine, self.pump_soon)
+        engine.wire.private = PrivateLink(door, self.links.configured[0], engine, self.pump_soon)
 
     def report(self, callers: list[ClientLoad], limits: list[Bound]) -> None:
         """Tells one node what this server's own clients do. The others learn that it is told elsewhere."""
@@ -75,7 +75,7 @@ class AsyncLowLevel(BaseLowLevel["AsyncClient"]):
         return self._client._engine.core.revision
 
     @property
-    def watches(self) -> Watches:
+    def watches(self) -> WatchManager:
         return self._client._engine.watches
 
     # -- steps -----------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from typing import Any, Generic, cast
 from kvstore.client.both import AnyClient
 from kvstore.client.ops.call import Call
 from kvstore.client.steps import Change
-lazy from kvstore.client.engine.routing.pool import Links
+lazy from kvstore.client.engine.routing.pool import LinkPool
 
 
 class BaseLowLevel(Generic[AnyClient]):  # noqa: UP046
@@ -34,8 +34,8 @@ class BaseLowLevel(Generic[AnyClient]):  # noqa: UP046
         return self.links.last_greeting
 
     @property
-    def links(self) -> Links:
-        links: Links = getattr(self._client, "_whole", self._client)._engine.core.links
+    def links(self) -> LinkPool:
+        links: LinkPool = getattr(self._client, "_whole", self._client)._engine.core.links
         return links
 
     @property

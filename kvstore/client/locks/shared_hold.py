@@ -12,7 +12,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, ClassVar, Final, NamedTuple
 
-from kvstore.client.engine.leasing.keepalive import RENEWALS_PER_TTL, BaseLease, Flag, Held, renew_if_late
+from kvstore.client.engine.leasing.keepalive import (
+    RENEWALS_PER_TTL,
+    BaseLease,
+    Flag,
+    HeldLease,
+    renew_if_late,
+)
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.contenders import name_holder
 from kvstore.client.locks.line import Contender, ContenderMaker
@@ -86,7 +92,7 @@ class SharedHold(ABC):
         return self.lease.remaining() if self.is_held else 0.0
 
     @property
-    def _held(self) -> Held:
+    def _held(self) -> HeldLease:
         assert self.lease._held is not None, "a lease was granted and is not held"
         return self.lease._held
 

@@ -373,6 +373,6 @@ def test_a_user_needs_no_right_to_settle_an_unknown_outcome(
         with pytest.raises(PermissionDenied):
             client.put("/app/a", "mine")
         session = client._engine.core.opener.session
-        session.doubt(session.next_sequence - 1)  # as if that answer had been lost
+        session.mark_in_doubt(session.next_sequence - 1)  # as if that answer had been lost
         assert client.txn().commit().revision == world.root.txn().commit().revision
-        assert not session.doubted and "write_unsettled" not in caplog.text
+        assert not session.in_doubt and "write_unsettled" not in caplog.text

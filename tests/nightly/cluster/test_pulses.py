@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import AsyncClient, Client, ClusterMismatch
-from kvstore.client.engine.watching.decoder import Messages
+from kvstore.client.engine.watching.decoder import StreamDecoder
 from kvstore.etcd.proto.messages import WatchProgressRequest, WatchRequest
 from kvstore.etcd.proxy import Proxy
 from kvstore.etcd.services import watcher
@@ -32,7 +32,7 @@ KEYS = [f"/pulsed/{number}" for number in range(50)]  # at least one of three no
 def pulses(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Drops all events of streams. Counts pulses, by the client endpoint of their node."""
     counts: Counter[str] = Counter()
-    take = Messages.take
+    take = StreamDecoder.take
 
     def lossy(messages, subscriber, parts, now):
         if subscriber is not None and is_pulse_topic(parts[0]):
@@ -40,7 +40,7 @@ def pulses(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         if parse_stream_topic(parts[0]) is None or parts[2] == encode_events([]):
             take(messages, subscriber, parts, now)
 
-    monkeypatch.setattr(Messages, "take", lossy)
+    monkeypatch.setattr(StreamDecoder, "take", lossy)
     return counts
 
 

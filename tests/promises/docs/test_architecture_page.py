@@ -5,7 +5,7 @@ import re
 import pytest
 
 from kvstore.client.engine.routing.link import LinkState
-from kvstore.client.engine.watching.watch import Phase
+from kvstore.client.engine.watching.watch import WatchPhase
 from tests.promises.docs.markdown import ROOT, section, table
 
 PAGE = ROOT / "docs/architecture.md"
@@ -30,4 +30,4 @@ def test_the_files_and_tests_of_the_additions_to_raft_are_there():
 
 def test_each_state_of_the_client_is_explained():
     text = section(PAGE, "Inside the client")
-    assert [state.name for state in (*LinkState, *Phase) if state.name not in text] == []
+    assert [state.name for state in (*LinkState, *WatchPhase) if state.name not in text] == []

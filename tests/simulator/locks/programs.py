@@ -8,7 +8,7 @@ from typing import Any
 
 from actors.memory_transport import MemoryFrame
 from kvstore.client.engine.leasing.keepalive import BaseLease
-from kvstore.client.engine.watching.manager import Phase, Watch
+from kvstore.client.engine.watching.manager import Watch, WatchPhase
 from kvstore.client.errors import HeldByAnother, NotHeld, is_outage
 from kvstore.client.locks.line import Contender, Turn
 from kvstore.client.ops.call import Call
@@ -105,7 +105,7 @@ class Process:
     def _look(self) -> None:
         for watch, end in list(self._watching.items()):
             batch = self._client.watches.take(watch, self._schedule.now)
-            if batch is not None or watch.phase is Phase.ENDED:
+            if batch is not None or watch.phase is WatchPhase.ENDED:
                 end(batch is not None)
 
 

@@ -6,7 +6,7 @@ They use the client library's engine, and its rules for renewing leases.
 from collections.abc import Callable
 from functools import partial
 
-from kvstore.client.engine.leasing.keepalive import Held, LeaseRenewal
+from kvstore.client.engine.leasing.keepalive import HeldLease, LeaseRenewal
 from kvstore.client.engine.watching.manager import Watch
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
@@ -95,7 +95,7 @@ class Holder(Patient):
         if call.error is not None:
             self._complain(repr(call.error))
             return
-        self._renewal.hold(Held(call.value.id, call.value.ttl_seconds, asked_at, lambda: None))
+        self._renewal.hold(HeldLease(call.value.id, call.value.ttl_seconds, asked_at, lambda: None))
         self._schedule.after(LOOK_SECONDS, self._look)
 
     def _look(self) -> None:
@@ -106,10 +106,10 @@ class Holder(Patient):
             self._ask(renewal.call_for(batch, now), renewal.answer_seconds(now), on_end)
         self._schedule.after(LOOK_SECONDS, self._look)
 
-    def _on_answer(self, batch: list[Held], asked_at: float, call: Call) -> None:
+    def _on_answer(self, batch: list[HeldLease], asked_at: float, call: Call) -> None:
         answer = None if call.error else call.value
         self._note_lost(self._renewal.on_answer(batch, answer, asked_at, self._schedule.now))
 
-    def _note_lost(self, lost: list[Held]) -> None:
+    def _note_lost(self, lost: list[HeldLease]) -> None:
         for held in lost:
             self._complain(f"lost its lease of {held.ttl_seconds} s: {held.why_lost}")

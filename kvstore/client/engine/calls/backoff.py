@@ -6,19 +6,19 @@ May know: time as it is passed in.
 import random
 from typing import Final
 
-FIRST_PAUSE_SECONDS: Final = 0.01
-MAX_PAUSE_SECONDS: Final = 0.05
+FIRST_BACKOFF_SECONDS: Final = 0.01
+MAX_BACKOFF_SECONDS: Final = 0.05
 MAX_HOLD_SECONDS: Final = 1.0
 
 
-class Pause:
+class RetryBackoff:
     """Owned by the core."""
 
     __slots__ = ("_held_until", "_rng", "_until_before", "holds", "next_seconds", "until")
 
     def __init__(self, rng: random.Random) -> None:
         self.until = 0.0  # 0: there is no pause
-        self.next_seconds = FIRST_PAUSE_SECONDS  # of the next back-off
+        self.next_seconds = FIRST_BACKOFF_SECONDS  # of the next back-off
         self.holds = 0  # calls of hold_back() without let_go()
         self._held_until = 0.0  # at the latest; `until` is no earlier
         self._until_before = 0.0  # what `until` was when the first hold began
@@ -28,7 +28,7 @@ class Pause:
         """Pauses briefly, and longer each time, until a node answers."""
         seconds = self.next_seconds * self._rng.uniform(0.75, 1.25)
         self.until = max(now + seconds, self._held_until)
-        self.next_seconds = min(self.next_seconds * 1.5, MAX_PAUSE_SECONDS)
+        self.next_seconds = min(self.next_seconds * 1.5, MAX_BACKOFF_SECONDS)
 
     def end_back_off(self) -> None:
         self.until = self._held_until

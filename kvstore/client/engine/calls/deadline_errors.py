@@ -5,11 +5,11 @@ May know: calls and links, and changes neither.
 
 from kvstore import errors, protocol
 from kvstore.base.codes import LIMIT_TEXT
-from kvstore.client.engine.routing.pool import Link, Links, LinkState
+from kvstore.client.engine.routing.pool import Link, LinkPool, LinkState
 from kvstore.client.ops.call import CHANGES, Call
 
 
-def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.AssentError:
+def why_unserved(links: LinkPool, kind: int = protocol.STALE_READ) -> errors.AssentError:
     """Returns the error for a caller that waited for a node in vain."""
     if links.local_error is not None:
         return links.unreachable(*links.configured)
@@ -29,7 +29,7 @@ def why_unserved(links: Links, kind: int = protocol.STALE_READ) -> errors.Assent
     return errors.DeadlineExceeded("no answer came before the deadline")
 
 
-def why_expired(links: Links, call: Call, *, was_in_flight: bool) -> errors.AssentError:
+def why_expired(links: LinkPool, call: Call, *, was_in_flight: bool) -> errors.AssentError:
     """Returns the error of a call whose deadline has passed."""
     if call.may_be_applied:
         return errors.OutcomeUnknown("the deadline passed before the outcome was known")

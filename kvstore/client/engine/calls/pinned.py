@@ -7,14 +7,14 @@ a link has yet to be found.
 from collections.abc import Callable, Iterator
 
 from kvstore.client.engine.calls.pending import PendingCalls
-from kvstore.client.engine.routing.pool import Link, Links, LinkState
+from kvstore.client.engine.routing.pool import Link, LinkPool, LinkState
 from kvstore.client.ops.call import Call
 
 
 class PinnedCalls:
     """Owned by the core, which passes `check_soon` to have the links looked at again."""
 
-    def __init__(self, links: Links, pending: PendingCalls, check_soon: Callable[[float], None]) -> None:
+    def __init__(self, links: LinkPool, pending: PendingCalls, check_soon: Callable[[float], None]) -> None:
         self._links = links
         self._pending = pending
         self._check_soon = check_soon
@@ -42,7 +42,7 @@ class PinnedCalls:
         """Pins the calls that name their node, as far as there is a link. Yields those that have to fail."""
         named, self.named = self.named, []
         for call in [each for each in named if not each.done]:
-            way = self._links.relayed.way_for(call, now)
+            way = self._links.relayed.route_for(call, now)
             if way is None:
                 self.named.append(call)
             elif isinstance(way, Link):

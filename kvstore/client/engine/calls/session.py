@@ -12,16 +12,16 @@ from kvstore import protocol
 WINDOW: Final = protocol.MAX_UNACKNOWLEDGED - 1
 
 
-class Session:
+class ClientSession:
     """Owned by the opener, which has one at a time. It hands out sequences in order, and they are answered in
     any order."""
 
     __slots__ = (
-        "_settles_from",
+        "_barrier_sequence",
         "_unanswered",
         "acknowledged_below",
-        "doubted",
         "expired",
+        "in_doubt",
         "next_sequence",
         "nonce",
         "session_id",
@@ -37,8 +37,8 @@ class Session:
         # The lowest unanswered sequence: the cluster may forget the results of all below. It only rises.
         self.acknowledged_below = 1
         # The highest sequence that ended without a known outcome, and may yet be applied. 0: there is none.
-        self.doubted = 0
-        self._settles_from = 0  # writes from this sequence on acknowledge `doubted`
+        self.in_doubt = 0
+        self._barrier_sequence = 0  # writes from this sequence on acknowledge `doubted`
 
     @property
     def is_open(self) -> bool:
@@ -54,21 +54,21 @@ class Session:
         A write after one in doubt must acknowledge it. Otherwise the earlier write could be applied later.
         """
         sequence, below = self.next_sequence, self.acknowledged_below
-        if sequence - below >= WINDOW or below <= self.doubted:
+        if sequence - below >= WINDOW or below <= self.in_doubt:
             return 0
         self.next_sequence = sequence + 1
         self._unanswered.add(sequence)
         return sequence
 
-    def doubt(self, sequence: int) -> None:
+    def mark_in_doubt(self, sequence: int) -> None:
         """A write has ended without a known outcome."""
-        self._settles_from = self.next_sequence
-        self.doubted = max(self.doubted, sequence)
+        self._barrier_sequence = self.next_sequence
+        self.in_doubt = max(self.in_doubt, sequence)
 
     def note_applied(self, sequence: int) -> None:
         """The cluster never applies a sequence that an applied write has acknowledged."""
-        if sequence >= self._settles_from:
-            self.doubted = 0
+        if sequence >= self._barrier_sequence:
+            self.in_doubt = 0
 
     def keep_only(self, unanswered: set[int]) -> None:
         """Corrects the record of open sequences, which an interrupt may have left half changed."""

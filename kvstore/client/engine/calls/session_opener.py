@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from kvstore.client.engine.calls.session import Session
+from kvstore.client.engine.calls.session import ClientSession
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import open_session_call
 from kvstore.protocol import NONCE_BYTES
@@ -20,15 +20,15 @@ class SessionOpener:
     """Owned by the core, which notes here when it sends writes."""
 
     def __init__(self, rng: random.Random) -> None:
-        self.session = Session(rng.randbytes(NONCE_BYTES))
+        self.session = ClientSession(rng.randbytes(NONCE_BYTES))
         self.is_far = False  # opening the session took longer than FAR_SECONDS
         self.wrote_at = float("inf")  # when writes last left their queue
         self.woke_at = float("-inf")  # when writes last resumed after RESTED_SECONDS
         self._is_opening = False  # the call that opens the session has not ended
         self._rng = rng
 
-    def inherit(self, torn: SessionOpener, calls: list[Call]) -> None:
-        self.session, self.wrote_at = torn.session, torn.wrote_at
+    def inherit(self, broken: SessionOpener, calls: list[Call]) -> None:
+        self.session, self.wrote_at = broken.session, broken.wrote_at
         self.session.keep_only({call.sequence for call in calls if call.sequence and not call.done})
 
     def open(self, callback: Callable[[Call], None], min_revision: int) -> Call | None:
@@ -38,7 +38,7 @@ class SessionOpener:
         if self.session.expired:
             if self.session.has_unanswered:
                 return None  # its unanswered writes could be applied again in a new session
-            self.session = Session(self._rng.randbytes(NONCE_BYTES))
+            self.session = ClientSession(self._rng.randbytes(NONCE_BYTES))
         call = open_session_call(self.session.nonce)
         call.callback, call.min_revision, self._is_opening = callback, min_revision, True
         return call

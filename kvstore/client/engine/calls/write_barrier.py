@@ -12,7 +12,7 @@ trial has an answer, the barrier gets half of the time that the reads have left.
 from collections.abc import Callable
 from typing import Final
 
-from kvstore.client.engine.calls.session import Session
+from kvstore.client.engine.calls.session import ClientSession
 from kvstore.client.logger import client_log
 from kvstore.client.ops.call import Call, read_call
 lazy from kvstore.client.ops import txn
@@ -21,7 +21,7 @@ MAX_WAIT_SECONDS: Final = 5.0  # for the barrier, while the cluster answers read
 _NEVER: Final = float("inf")
 
 
-class Settling:
+class WriteBarrier:
     """Owned by the core, which adds to `reads`, and calls release() whenever something has happened."""
 
     def __init__(self, submit: Callable[[Call, float], None], give_up: Callable[[Call], None]) -> None:
@@ -31,25 +31,25 @@ class Settling:
         self._own: tuple[Call, Call] | None = None  # the barrier and the trial; None without `reads`
         self._waits_until = _NEVER  # set when the trial has its answer
 
-    def release(self, session: Session, now: float) -> list[Call]:
+    def release(self, session: ClientSession, now: float) -> list[Call]:
         """Returns the reads that may be sent now."""
         reads = [call for call in self.reads if not call.done]
         if session.expired:
-            session.doubted = 0
-        if reads and session.doubted and self._own is not None:
-            barrier, trial = self._own
-            if trial.done and self._waits_until == _NEVER:
+            session.in_doubt = 0
+        if reads and session.in_doubt and self._own is not None:
+            barrier, canary = self._own
+            if canary.done and self._waits_until == _NEVER:
                 left_seconds = min(call.deadline for call in reads) - now
                 self._waits_until = now + min(left_seconds / 2, MAX_WAIT_SECONDS)
             if barrier.error is not None or (not barrier.done and now >= self._waits_until):
                 _warn(barrier)
-                session.doubted = 0
+                session.in_doubt = 0
             elif not barrier.done:
                 self.reads = reads
                 return []
         # Another write may have ended in doubt since the barrier left. It concerns only the later reads.
         served_below = 0 if self._own is None else self._own[0].serial
-        self.reads = [call for call in reads if session.doubted and call.serial > served_below]
+        self.reads = [call for call in reads if session.in_doubt and call.serial > served_below]
         self._end_own_calls()
         if self.reads:
             self._own = _own_calls()

@@ -19,7 +19,7 @@ from typing import Final, Protocol
 
 from kvstore import protocol
 from kvstore.client.arguments import check_function
-from kvstore.client.engine.leasing.revocations import GivenUp
+from kvstore.client.engine.leasing.revocations import RevocationQueue
 from kvstore.client.fork import OfOneProcess
 from kvstore.client.logger import log_loss
 from kvstore.client.ops.call import Call
@@ -36,7 +36,7 @@ LATE_SECONDS: Final = 10.0  # a busy node works on a renewal for at most this lo
 _NOT_RENEWED: Final = "the lease was not renewed in time: the cluster did not answer, or the program stalled"
 
 
-class Held:
+class HeldLease:
     """A lease that a client holds, as LeaseRenewal sees it."""
 
     __slots__ = (
@@ -87,17 +87,17 @@ class LeaseRenewal:
     """All leases that one client holds. The keeper asks what is due, sends it, and reports the answer."""
 
     def __init__(self) -> None:
-        self._held: dict[int, Held] = {}
+        self._held: dict[int, HeldLease] = {}
         # Answers that came after their deadlines. Any thread may append one, without the keeper's mutex.
-        self._late: deque[tuple[Sequence[Held], float, LeasesRenewed]] = deque()
+        self._late: deque[tuple[Sequence[HeldLease], float, LeasesRenewed]] = deque()
 
     def __len__(self) -> int:
         return len(self._held)
 
-    def hold(self, held: Held) -> None:
+    def hold(self, held: HeldLease) -> None:
         self._held[held.id] = held
 
-    def release(self, held: Held) -> None:
+    def release(self, held: HeldLease) -> None:
         """Stops renewing the lease. Its expiry is then not reported as a loss."""
         if self._held.get(held.id) is held:
             del self._held[held.id]
@@ -116,7 +116,7 @@ class LeaseRenewal:
         )
         return min(times, default=None)
 
-    def due(self, now: float) -> list[Held]:
+    def due(self, now: float) -> list[HeldLease]:
         """The leases to renew now, in one request.
 
         As soon as one is due, those that are halfway there go with it. So a client renews all its leases
@@ -132,7 +132,7 @@ class LeaseRenewal:
             held.is_renewing = True
         return batch
 
-    def call_for(self, batch: Sequence[Held], asked_at: float) -> Call:
+    def call_for(self, batch: Sequence[HeldLease], asked_at: float) -> Call:
         call = background_renewal_call([held.id for held in batch])
         call.on_late = lambda answer: self._late.append((batch, asked_at, answer))
         left_seconds = min(held.expires_at for held in batch) - asked_at - SHORTEST_TTL_SECONDS
@@ -148,8 +148,8 @@ class LeaseRenewal:
         return min(max(0.001, first_at - now), SHORTEST_TTL_SECONDS)
 
     def on_answer(
-        self, batch: Sequence[Held], answer: LeasesRenewed | None, asked_at: float, now: float
-    ) -> list[Held]:
+        self, batch: Sequence[HeldLease], answer: LeasesRenewed | None, asked_at: float, now: float
+    ) -> list[HeldLease]:
         """Takes the answer to a request that was made at `asked_at`, or None if none came. Returns the leases
         that are lost."""
         if answer is not None and len(answer.ttls) == len(batch):
@@ -157,7 +157,7 @@ class LeaseRenewal:
         self.failed(batch, now)
         return []
 
-    def renewed(self, batch: Sequence[Held], ttls: Sequence[int], asked_at: float) -> list[Held]:
+    def renewed(self, batch: Sequence[HeldLease], ttls: Sequence[int], asked_at: float) -> list[HeldLease]:
         """The cluster answered: a TTL of 0 says that it has no such lease. Returns the leases that are
         lost."""
         lost = []
@@ -171,13 +171,13 @@ class LeaseRenewal:
                 lost.append(held)
         return self._lose(lost, "the cluster no longer has the lease: it has expired, or was revoked")
 
-    def failed(self, batch: Sequence[Held], now: float) -> None:
+    def failed(self, batch: Sequence[HeldLease], now: float) -> None:
         """No answer came: these are tried again soon."""
         for held in batch:
             held.is_renewing = False
             held.due_at = now + held.ttl_seconds / RETRIES_PER_TTL
 
-    def overdue(self, now: float) -> list[Held]:
+    def overdue(self, now: float) -> list[HeldLease]:
         """Returns the leases that are lost because they were not renewed in time."""
         self._count_late_answers(now)
         late = [held for held in self._held.values() if held.expires_at <= now]
@@ -199,7 +199,7 @@ class LeaseRenewal:
                     held.renewed(asked_at)
                     held.due_at = max(held.due_at, retry_at)  # a slow cluster is asked no more often
 
-    def _lose(self, lost: list[Held], why: str) -> list[Held]:
+    def _lose(self, lost: list[HeldLease], why: str) -> list[HeldLease]:
         for held in lost:
             held.is_lost, held.why_lost = True, why
             del self._held[held.id]
@@ -217,7 +217,7 @@ def renew_if_late(granted: LeaseGranted, asked_at: float) -> Steps[float]:
     return asked_at
 
 
-def report_lost(lost: Iterable[Held]) -> None:
+def report_lost(lost: Iterable[HeldLease]) -> None:
     for held in lost:
         held.on_lost()
 
@@ -230,24 +230,24 @@ class Flag(Protocol):
     def set(self) -> None: ...
 
 
-class Keeper(ABC):
+class BaseLeaseKeeper(ABC):
     """Renews the leases of one client in the background, and revokes those that it has given up. It uses
     threads, or timers of the event loop."""
 
     def __init__(self) -> None:
         # By lease, for the claims that were sent before it was granted: makes the call that takes one back.
         self.unsettled: dict[int, Callable[[], Call]] = {}
-        self._given_up = GivenUp()
+        self._revocations = RevocationQueue()
         self._renewal = LeaseRenewal()
         self._is_closed = False
 
     def revoke_given_up(self, answer_seconds: Callable[[], float]) -> Steps[None]:
         """Revokes now what would be revoked in the background."""
-        for lease in self._given_up.leases():
+        for lease in self._revocations.leases():
             with suppress(LeaseNotFound):
                 yield Ask(revoke_call(lease), answer_seconds())
 
-    def _last_calls(self, lost: Sequence[Held], given_up: list[int]) -> list[Call]:
+    def _last_calls(self, lost: Sequence[HeldLease], given_up: list[int]) -> list[Call]:
         """Reports all leases of a client that is closed as lost, and returns the last calls to send.
 
         A place in a line is left at once, because others wait behind it. A lease that was held runs out by
@@ -259,11 +259,11 @@ class Keeper(ABC):
         return [*claims, *map(revoke_call, [*contenders, *given_up])]
 
     @abstractmethod
-    def hold(self, held: Held) -> None:
+    def hold(self, held: HeldLease) -> None:
         """Starts renewing the lease. Raises ClientClosed."""
 
     @abstractmethod
-    def release(self, held: Held) -> None:
+    def release(self, held: HeldLease) -> None:
         """Stops renewing the lease."""
 
     @abstractmethod
@@ -280,13 +280,13 @@ class BaseLease(OfOneProcess, ABC):
 
     lost: Flag
 
-    def __init__(self, keeper: Keeper, on_lost: Callable[[], object] | None) -> None:
+    def __init__(self, keeper: BaseLeaseKeeper, on_lost: Callable[[], object] | None) -> None:
         check_function("on_lost", on_lost)
         self.id = 0  # until it is granted
         self.ttl_seconds = 0
         self._keeper = keeper
         self._on_lost = on_lost
-        self._held: Held | None = None  # None until it is granted
+        self._held: HeldLease | None = None  # None until it is granted
         self._process_id = os.getpid()
         self._is_named = False  # the program chose its id, which a later lease may have, too
         self._is_cleared = False  # it is gone, or the keeper sees to that
@@ -310,7 +310,7 @@ class BaseLease(OfOneProcess, ABC):
         return held is not None and held.is_patient and not (held.is_lost or self._is_of_parent)
 
     def _hold(self, granted: LeaseGranted, asked_at: float) -> None:
-        held = Held(granted.id, granted.ttl_seconds, asked_at, self._lose)
+        held = HeldLease(granted.id, granted.ttl_seconds, asked_at, self._lose)
         self.id, self.ttl_seconds = granted.id, granted.ttl_seconds
         self._keeper.hold(held)
         self._held = held

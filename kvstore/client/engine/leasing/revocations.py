@@ -11,21 +11,21 @@ from kvstore.client.errors import KeyRefused
 from kvstore.client.ops.call import Call
 from kvstore.errors import LeaseNotFound, RequestRefused, SequenceForgotten, SessionExpired, Unreachable
 
-MAX_GIVEN_UP: Final = 10_000  # further leases run out by themselves
+MAX_REVOCATIONS: Final = 10_000  # further leases run out by themselves
 AT_ONCE: Final = 64
 ANSWER_SECONDS: Final = 5.0  # for one attempt, which finds a leader as soon as there is one
 PAUSE_SECONDS: Final = 0.2  # after an attempt that has not settled all its leases
 _PASSING: Final = Unreachable, RequestRefused, SessionExpired, SequenceForgotten
 
 
-class GivenUp:
+class RevocationQueue:
     """Owned by a keeper, which asks for a batch, revokes it, and reports the outcomes."""
 
     def __init__(self) -> None:
         self._grants: dict[int, Call | None] = {}  # by lease: its grant, while that may be under way
 
     def add(self, lease: int, grant: Call | None) -> None:
-        if len(self._grants) < MAX_GIVEN_UP:
+        if len(self._grants) < MAX_REVOCATIONS:
             self._grants.setdefault(lease, grant)
 
     def leases(self) -> list[int]:

@@ -28,6 +28,7 @@ class Connection:
         "head",
         "is_introduced",
         "is_resumed",
+        "kept_until",
         "number",
         "open_probes",
         "opened_at",
@@ -36,7 +37,6 @@ class Connection:
         "refused",
         "relay_link",
         "retry_at",
-        "spared_until",
         "too_old",
         "unanswered_since",
         "unserved_since",
@@ -58,7 +58,7 @@ class Connection:
         # When each probe without an answer was sent, by request id, ascending. A distant node is probed again
         # before its first answer arrives, and each answer counts.
         self.open_probes: dict[int, float] = {}
-        self.spared_until = float("-inf")  # it is not replaced before this, because its node is slow but runs
+        self.kept_until = float("-inf")  # it is not replaced before this, because its node is slow but runs
         self.expired: dict[int, Call] = {}  # by request id: calls that have ended, and take a late answer
         self.reclaimed: dict[int, int] = {}  # by request id: the serials of calls that were taken back
         self.channels: set[int] = set()  # the numbers of the connections that are channels inside this one
@@ -92,10 +92,10 @@ class Connection:
         is_first, self.refused, self.open_probes = not self.refused, True, {}
         return is_first
 
-    def spare(self, late_seconds: float, now: float) -> None:
+    def keep_longer(self, late_seconds: float, now: float) -> None:
         """Gives a node that has just answered this late the time for a few more answers."""
         if late_seconds >= timeouts.MIN_DELAY_SECONDS:
-            self.spared_until = now + timeouts.CROWD_FACTOR * min(late_seconds, timeouts.MAX_LAG_SECONDS)
+            self.kept_until = now + timeouts.CROWD_FACTOR * min(late_seconds, timeouts.MAX_LAG_SECONDS)
 
     def add_probe(self, request_id: int, now: float) -> None:
         self.open_probes[request_id] = now

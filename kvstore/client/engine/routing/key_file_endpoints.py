@@ -24,7 +24,7 @@ MAX_ENDPOINTS: Final = 16
 READ_AGAIN_SECONDS: Final = 1.0
 
 
-class EndpointsOfFile:
+class KeyFileEndpoints:
     """Owned by the links of one client."""
 
     def __init__(self, keys: ClientKeys) -> None:

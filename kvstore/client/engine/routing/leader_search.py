@@ -6,13 +6,13 @@ probed again every few milliseconds. The answers go to `pool.py`.
 
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.routing.link import LinkState
-lazy from kvstore.client.engine.routing.pool import Links
+lazy from kvstore.client.engine.routing.pool import LinkPool
 
 
 class LeaderSearch:
     """Owned by the links of one client."""
 
-    def __init__(self, links: Links) -> None:
+    def __init__(self, links: LinkPool) -> None:
         self._links = links
         self.due_at: float | None = None  # time of the next step; None: there is no search
         self._began_at = 0.0
@@ -45,7 +45,7 @@ class LeaderSearch:
         """Opens closed links, probes one node, and sets the time of the next step."""
         is_long = now - self._began_at > timeouts.SEARCH_IS_LONG_SECONDS
         is_new = self._is_new()
-        if now - self._began_at < self._links.extra_wait.for_all():
+        if now - self._began_at < self._links.margin.for_all():
             pass  # the nodes may have answered, and this process did not read it yet
         elif is_new:
             if not self._is_received(now):  # otherwise the node runs and has much to do, as others may have
@@ -80,8 +80,10 @@ class LeaderSearch:
 
     def _is_received(self, now: float) -> bool:
         """Tells whether a node has just accepted the connection, and has not answered yet."""
-        calm_seconds = timeouts.DEAD_SECONDS + self._links.extra_wait.for_all()
-        limit_seconds = timeouts.HASTY_GREETING_SECONDS if self._links.extra_wait.is_hasty else calm_seconds
+        calm_seconds = timeouts.DEAD_SECONDS + self._links.margin.for_all()
+        limit_seconds = (
+            timeouts.SHORT_GREETING_SECONDS if self._links.margin.is_deadline_near else calm_seconds
+        )
         return any(
             link.connection.connected_at is not None and now - link.connection.connected_at < limit_seconds
             for link in self._links.all

@@ -9,7 +9,7 @@ from kvstore.client.engine import timeouts
 from kvstore.client.engine.routing.connection import Connection
 from kvstore.client.engine.routing.link_health import LinkHealth
 from kvstore.client.ops.call import Call
-lazy from kvstore.client.engine.wire.credentials import Refusal
+lazy from kvstore.client.engine.wire.credentials import KeyRefusal
 
 
 class LinkState(Enum):
@@ -25,16 +25,16 @@ class Link:
         self.endpoint = endpoint
         self.state = LinkState.CLOSED
         self.connection = Connection()  # the present one, or the last one if it is CLOSED
-        self.barred_until = float("-inf")
-        self.key_refusal: Refusal | None = None  # why its node rejected this client's key
+        self.banned_until = float("-inf")
+        self.key_refusal: KeyRefusal | None = None  # why its node rejected this client's key
         self.node: str | None = None  # its name, once it is known
         self.is_member = True  # False: it waits to be added, was removed, or is fenced
         self.leader_term = 0  # of the leader that it named last; 0: it named none
         self.watch_endpoint: str | None = None
-        self.shunned_until = float("-inf")  # it was slow, so near reads and watches prefer others
+        self.avoided_until = float("-inf")  # it was slow, so near reads and watches prefer others
         self.pending: dict[int, Call] = {}  # by request id, ascending; all sent on its present connection
         # Likewise, the calls of kind WAIT. Their node owes no answer, so they say nothing about its health.
-        self.parked: dict[int, Call] = {}
+        self.long_polls: dict[int, Call] = {}
         self.waiting: list[Call] = []  # pinned to this link, to be sent when it is READY
         self.health = LinkHealth(self)
         self.probed_at = 0.0
@@ -80,7 +80,7 @@ class Link:
 
     def pending_between(self, first: int, end: int) -> list[Call]:
         """Returns the pending calls of a span of request ids. A node chose it, so it may have any length."""
-        pending = self.parked if first in self.parked else self.pending
+        pending = self.long_polls if first in self.long_polls else self.pending
         if end - first <= len(pending):
             return [pending[number] for number in range(first, end) if number in pending]
         return [call for number, call in pending.items() if first <= number < end]

@@ -10,7 +10,7 @@ from kvstore.client.engine.routing.connection import NEVER
 lazy from kvstore.client.engine.routing.link import Link
 
 
-class Verdict(Enum):
+class LinkVerdict(Enum):
     KEEP = "keep"
     SLOW = "slow"  # keep it, but ask the other nodes who leads
     RECLAIM = "reclaim"  # send its pending calls elsewhere
@@ -34,24 +34,26 @@ class LinkHealth:
         self._stays_late = False  # a probe was late although it was sent after a late answer
         self._distance_seconds = float("inf")  # the shortest time that any probe has taken
 
-    def judge_greeting(self, now: float) -> Verdict:
+    def judge_greeting(self, now: float) -> LinkVerdict:
         """Judges a link that is not READY. Its node owes a greeting only while it is connected."""
         connected_at = self._link.connection.connected_at
         # A node with thousands of new clients answers a second connection even later.
         seconds = timeouts.SILENT_SECONDS if self._link.waiting else self._factor(now) * timeouts.DEAD_SECONDS
-        return Verdict.KEEP if connected_at is None or now - connected_at <= seconds else Verdict.DROP
+        return LinkVerdict.KEEP if connected_at is None or now - connected_at <= seconds else LinkVerdict.DROP
 
-    def judge_answers(self, now: float, extra_wait: timeouts.ExtraWait, *, others_answer: bool) -> Verdict:
+    def judge_answers(
+        self, now: float, margin: timeouts.TimeoutMargin, *, others_answer: bool
+    ) -> LinkVerdict:
         """Judges a link that is READY: first by its silence, then by how long it has owed a result."""
         connection, pending = self._link.connection, self._link.pending
         deadline = next(iter(pending.values())).deadline if pending else now
         greeting_seconds = 0.0 if connection.has_served else connection.greeting_seconds
-        crowd_seconds = extra_wait.for_node(greeting_seconds, deadline, now)
+        crowd_seconds = margin.for_node(greeting_seconds, deadline, now)
         if self.silent_seconds(now) > self._silence_limit_seconds(now, others_answer) + crowd_seconds:
-            return Verdict.DROP
+            return LinkVerdict.DROP
         unserved_since = min(self._pending_since(), connection.unserved_since, now)  # expired calls count
         seconds = timeouts.SLOW_SECONDS if connection.has_served else timeouts.SLOW_TO_NEW_CLIENTS_SECONDS
-        return Verdict.SLOW if now - unserved_since > seconds + crowd_seconds else Verdict.KEEP
+        return LinkVerdict.SLOW if now - unserved_since > seconds + crowd_seconds else LinkVerdict.KEEP
 
     def _silence_limit_seconds(self, now: float, others_answer: bool) -> float:
         is_worse = others_answer and self._link.connection.has_served and now >= self._busy_until
@@ -73,21 +75,21 @@ class LinkHealth:
             self._link.connection.unanswered_since = min(self._unanswered_since(), sent_at)
 
     def was_late(self, now: float) -> bool:
-        return self._lag_seconds >= timeouts.MIN_DELAY_SECONDS or self._link.connection.spared_until > now
+        return self._lag_seconds >= timeouts.MIN_DELAY_SECONDS or self._link.connection.kept_until > now
 
     def note_answer(self, sent_at: float, now: float) -> None:
         """A quick answer to a request that was sent after the last late one shows that a stall is over."""
         if now - sent_at < timeouts.MIN_DELAY_SECONDS and sent_at >= self.lag_noted_at:
             self._lag_seconds, self._stays_late = 0.0, False
-            self._link.connection.spared_until = float("-inf")
+            self._link.connection.kept_until = float("-inf")
 
-    def note_probe_answered(self, request_id: int, extra_wait: timeouts.ExtraWait, now: float) -> None:
+    def note_probe_answered(self, request_id: int, margin: timeouts.TimeoutMargin, now: float) -> None:
         """Takes how long a probe took. After a stall, all answers come at once, and the oldest one counts."""
         connection = self._link.connection
         self.answered_probe_at = max(connection.open_probes[request_id], connection.connected_at or 0.0)
         connection.end_probes(0, request_id + 1)  # an older answer would be out of date
         self._distance_seconds = min(self._distance_seconds, now - self.answered_probe_at)
-        seconds = extra_wait.waited_seconds(self.answered_probe_at, now)
+        seconds = margin.waited_seconds(self.answered_probe_at, now)
         self.note_answer(self.answered_probe_at, now)
         if self.answered_probe_at >= self.lag_noted_at:
             self._stays_late = min(seconds, self.lag_seconds(now)) > timeouts.SLOW_SECONDS

@@ -23,9 +23,9 @@ from kvstore.client.engine import timeouts
 from kvstore.client.engine.routing.connection import Connection
 from kvstore.client.engine.routing.leader_search import LeaderSearch
 from kvstore.client.engine.routing.link import Link, LinkState
-from kvstore.client.engine.routing.link_health import Verdict
+from kvstore.client.engine.routing.link_health import LinkVerdict
 from kvstore.client.engine.routing.relayed_links import RelayedLinks
-from kvstore.client.engine.routing.suspected import FormerConnections
+from kvstore.client.engine.routing.suspected import SuspectedConnections
 from kvstore.client.errors import ClusterMismatch, KeyRefused
 from kvstore.client.ops.call import FOR_ANY_NODE, Call
 from kvstore.client.ops.upgrades import why_too_old
@@ -36,10 +36,10 @@ from kvstore.protocol.clients import INTRODUCE, Program, encode_verb
 from kvstore.protocol.endpoints import parse_endpoint, with_scheme
 from kvstore.protocol.node_names import EXPECTED, is_name
 from kvstore.system.this_system import IS_POSIX, require_posix
-lazy from kvstore.client.engine.routing.key_file_endpoints import EndpointsOfFile
-lazy from kvstore.client.engine.wire.credentials import Refusal
+lazy from kvstore.client.engine.routing.key_file_endpoints import KeyFileEndpoints
+lazy from kvstore.client.engine.wire.credentials import KeyRefusal
 
-__all__ = ["MAX_LINKS", "Link", "LinkState", "Links", "Wire"]
+__all__ = ["MAX_LINKS", "Link", "LinkPool", "LinkState", "Wire"]
 
 MAX_LINKS: Final = 32  # without relayed links
 READ_ELSEWHERE_SECONDS: Final = 0.5  # if no leader is reached for longer, other nodes get the reads
@@ -53,7 +53,7 @@ class Wire(Protocol):
 
     def close(self, connection: int) -> None: ...
 
-    def foresee(self, endpoint: str) -> None:
+    def prefetch_address(self, endpoint: str) -> None:
         """This endpoint may be opened later, when its host's name may be harder to look up."""
         ...
 
@@ -72,7 +72,7 @@ def _lasting_origin(status: NodeStatus) -> int:
     return status.origin if status.cluster_version >= _WITH_ORIGIN and not status.replaced else 0
 
 
-class Links:
+class LinkPool:
     """All links of a client. Owned by the core."""
 
     def __init__(self, endpoints: Sequence[str], wire: Wire, rng: random.Random) -> None:
@@ -100,22 +100,22 @@ class Links:
         self._mismatch: tuple[str, str, str] | None = None  # endpoint, expected and found cluster
         self.local_error: str | None = None  # why this process itself cannot connect now
         self.why_unknown: Callable[[Sequence[str]], str | None] = lambda endpoints: None  # of their names
-        self.key_file: EndpointsOfFile | None = None  # if the client has its endpoints from there
+        self.key_file: KeyFileEndpoints | None = None  # if the client has its endpoints from there
         self.program: Program | None = None  # as which this client introduces itself
         self.counters: Counter[str] = Counter()
-        self.extra_wait = timeouts.ExtraWait()
+        self.margin = timeouts.TimeoutMargin()
         self.search = LeaderSearch(self)
         self.relayed = RelayedLinks(self)
-        self.former = FormerConnections(self, wire)
+        self.suspected = SuspectedConnections(self, wire)
         self._wire = wire
         self.rng = rng
         self._member_endpoints: dict[str, str] = {}  # client endpoints by node, as the nodes report them
-        self._foreseen: set[str] = set()
+        self._prefetched: set[str] = set()
         self._next_connection = 1
         self._next_request_id = 1
         self._near_due_at = 0.0  # when to ask the first endpoint again, if it does not serve
 
-    def inherit(self, former: Links) -> None:
+    def inherit(self, former: LinkPool) -> None:
         """Takes the settings of the links that these replace, and the members that they knew."""
         self.reads_near, self.program, self.key_file = former.reads_near, former.program, former.key_file
         self._member_endpoints = former._member_endpoints
@@ -166,7 +166,7 @@ class Links:
         """The first of the client's own endpoints whose node follows the leader, and was not slow lately."""
         if self.leader_term != self.lost_term:
             for link in self.all[: len(self.configured)]:
-                if now >= link.shunned_until and self._follows_leader(link):
+                if now >= link.avoided_until and self._follows_leader(link):
                     return link
         return None
 
@@ -200,16 +200,16 @@ class Links:
     def is_replaced(self, now: float) -> bool:
         """Tells whether another cluster answers at most of the given endpoints at which this one has."""
         ours = [link for link in self.all[: len(self.configured)] if link.node is not None]
-        return 2 * sum(now < link.barred_until and link.key_refusal is None for link in ours) > len(ours)
+        return 2 * sum(now < link.banned_until and link.key_refusal is None for link in ours) > len(ours)
 
     @property
     def rejection(self) -> KeyRefused | ClusterMismatch | None:
         """The reason why running nodes reject this client, or None."""
-        refusing = [link for link in self.all if link.key_refusal and self.is_witness(link)]
+        refusing = [link for link in self.all if link.key_refusal and self.is_representative(link)]
         if refusing:
             reason = next(link.key_refusal.reason for link in refusing if link.key_refusal is not None)
             return KeyRefused(tuple(link.endpoint for link in refusing), reason)
-        witnesses = [link.endpoint for link in self.all if self.is_witness(link)]
+        witnesses = [link.endpoint for link in self.all if self.is_representative(link)]
         return self.mismatch if self._mismatch is not None and self._mismatch[0] in witnesses else None
 
     def unreachable(self, *endpoints: str) -> Unreachable:
@@ -218,9 +218,9 @@ class Links:
             reason = self.key_file.advice
         return Unreachable(endpoints, reason)
 
-    def is_witness(self, link: Link) -> bool:
+    def is_representative(self, link: Link) -> bool:
         """Tells whether the fate of this link says anything about the cluster."""
-        return not link.is_relayed and (link.node is not None or not self.relayed.is_confined)
+        return not link.is_relayed and (link.node is not None or not self.relayed.needs_relay)
 
     @property
     def is_rejected(self) -> bool:
@@ -228,7 +228,7 @@ class Links:
         refused = [
             link.state is LinkState.CLOSED and link.key_refusal is not None and link.key_refusal.is_certain
             for link in self.all
-            if not link.connection.refused and self.is_witness(link)
+            if not link.connection.refused and self.is_representative(link)
         ]
         return bool(refused) and all(refused)
 
@@ -311,7 +311,7 @@ class Links:
 
     def open(self, link: Link, now: float, relay_link: Link | None = None) -> None:
         assert link.state is LinkState.CLOSED, f"{link.endpoint} is {link.state.value}"
-        if relay_link is not None and self.former.resume_channel(link, relay_link, now):
+        if relay_link is not None and self.suspected.resume_channel(link, relay_link, now):
             self.probe(link, now)  # if the channel has lost a frame, this one ends it
             return
         number = self.take_connection()
@@ -331,10 +331,10 @@ class Links:
         if not link.connection.open_probes and link.state is LinkState.OPENING:
             self.probe(link, now)  # the wire took none before: it did not know the host's address
 
-    def on_key_refused(self, link: Link, refusal: Refusal, now: float) -> None:
+    def on_key_refused(self, link: Link, refusal: KeyRefusal, now: float) -> None:
         """Leaves the node alone for a moment."""
-        self.former.close_of(link)
-        link.barred_until = now + timeouts.KEY_REFUSED_SECONDS * self.rng.uniform(0.75, 1.25)
+        self.suspected.close_of(link)
+        link.banned_until = now + timeouts.KEY_REFUSED_SECONDS * self.rng.uniform(0.75, 1.25)
         # A client that was connected to the cluster has its key. So its nodes may only have been busy.
         link.key_refusal = refusal._replace(is_certain=refusal.is_certain or self.cluster_id is None)
 
@@ -342,10 +342,10 @@ class Links:
         """Closes the connection of a link that has no pending calls."""
         if link.state is LinkState.CLOSED:
             return
-        assert not (link.pending or link.parked), f"calls are pending on {link.endpoint}"
+        assert not (link.pending or link.long_polls), f"calls are pending on {link.endpoint}"
         if link is self.leader():
             self.lost_term = self.leader_term
-        if link.connection.number not in self.former.by_connection:
+        if link.connection.number not in self.suspected.by_connection:
             if link.connection.relay_link is None:
                 self._wire.close(link.connection.number)
             else:
@@ -374,23 +374,23 @@ class Links:
 
     def on_status(self, link: Link, status: NodeStatus, now: float) -> bool:
         """Takes a node's answer to a probe. Returns False for another cluster, whose link must be closed."""
-        self.former.close_of(link)
+        self.suspected.close_of(link)
         link.connection.too_old = why_too_old(status)
         link.is_member = status.member not in ("waiting", "removed") and status.fenced is None
         if not link.is_member:
-            self.set_aside(link, status)
+            self.mark_out_of_service(link, status)
             if self.cluster_id in (None, status.cluster_id):
                 self._add_members(status.peers)  # it may know who continues its cluster
             return True
         self.cluster_id, origin = self.cluster_id or status.cluster_id, _lasting_origin(status)
         if self.cluster_id != status.cluster_id:
-            self._bar(link, self.cluster_id, status.cluster_id, now)
+            self._ban(link, self.cluster_id, status.cluster_id, now)
             return False
         if self.origin and not origin:  # the node has applied too little to show that it is no twin's
-            self.set_aside(link, status)
+            self.mark_out_of_service(link, status)
             return True
         if self.origin not in (0, origin):
-            self._bar(link, self.cluster_name, f"{status.cluster_id}-{origin}", now)
+            self._ban(link, self.cluster_name, f"{status.cluster_id}-{origin}", now)
             return False
         self.origin = origin
         self._awaits_origin = (
@@ -409,10 +409,10 @@ class Links:
         self._learn_leader(link, status, now)
         return True
 
-    def _bar(self, link: Link, own: str, found: str, now: float) -> None:
+    def _ban(self, link: Link, own: str, found: str, now: float) -> None:
         self.counters["cluster_mismatch"] += 1
         self._mismatch = link.endpoint, own, found
-        link.barred_until = now + timeouts.BARRED_SECONDS
+        link.banned_until = now + timeouts.BAN_SECONDS
 
     def ask_for_origin(self, now: float, *, is_urgent: bool = False) -> None:
         """Probes a new cluster again. The pauses double, since a missing member delays its origin."""
@@ -425,15 +425,15 @@ class Links:
         self.last_greeting, connection = object(), link.connection
         if connection.connected_at is not None:
             connection.greeting_seconds = min(now - connection.connected_at, timeouts.MAX_DELAY_SECONDS)
-            connection.spare(link.health.lag_seconds(now), now)
-            if self.relayed.is_confined:
+            connection.keep_longer(link.health.lag_seconds(now), now)
+            if self.relayed.needs_relay:
                 self.search.hurry(now)  # it may carry the relayed link to the leader
 
     def _learn_leader(self, link: Link, status: NodeStatus, now: float) -> None:
         if status.term < self.leader_term:
             return
         if status.role == "leader":
-            self.follow(self._twin(link, now) or link, status.term, now)
+            self.follow(self._other_way_to_leader(link, now) or link, status.term, now)
         elif status.leader is None:
             if link is self.believed_leader:
                 self.forget_leader()
@@ -442,7 +442,7 @@ class Links:
             if named is not None and named is not link:
                 self.follow(named, status.term, now)
 
-    def _twin(self, link: Link, now: float) -> Link | None:
+    def _other_way_to_leader(self, link: Link, now: float) -> Link | None:
         """Returns the link to the leader if it works, and reaches this link's node by another endpoint.
 
         A relayed link yields to the direct one, unless only the direct one is slow.
@@ -460,7 +460,7 @@ class Links:
             self.set_members(status.peers)
         else:
             self._add_members(status.peers)
-        self._foresee_members()
+        self._prefetch_members()
         if self.key_file is not None:
             members = filter(self.is_usable, filter(None, (status.client_endpoint, *status.peers.values())))
             self.key_file.learn([each.endpoint for each in self.ready()], list(members))
@@ -479,15 +479,15 @@ class Links:
         if len(self._member_endpoints) + len(endpoints) <= 2 * MAX_LINKS:
             self._member_endpoints.update(endpoints)
 
-    def _foresee_members(self) -> None:
+    def _prefetch_members(self) -> None:
         """The client connects to other nodes only when it has lost one, perhaps together with the name
         server."""
         known = {*self.configured, *self._member_endpoints.values()}
-        for endpoint in known - self._foreseen:
-            self._wire.foresee(endpoint)
-        self._foreseen = known
+        for endpoint in known - self._prefetched:
+            self._wire.prefetch_address(endpoint)
+        self._prefetched = known
 
-    def set_aside(self, link: Link, status: NodeStatus | None = None) -> None:
+    def mark_out_of_service(self, link: Link, status: NodeStatus | None = None) -> None:
         """Keeps a link for pinned calls only: its node answers, but serves nobody."""
         link.is_member = False
         if status is not None:
@@ -513,7 +513,7 @@ class Links:
         """Treats the node of this link as the leader."""
         self.leader_term = term
         self.believed_leader = link
-        if self.needs_leader and link.state is LinkState.CLOSED and now >= link.barred_until:
+        if self.needs_leader and link.state is LinkState.CLOSED and now >= link.banned_until:
             self.open(link, now)
 
     def forget_leader(self) -> None:
@@ -531,7 +531,7 @@ class Links:
 
     def open_next(self, now: float) -> None:
         """Opens the closed link that was not tried for the longest time."""
-        closed = [link for link in self.all if link.state is LinkState.CLOSED and now >= link.barred_until]
+        closed = [link for link in self.all if link.state is LinkState.CLOSED and now >= link.banned_until]
         if closed:
             self.open(min(closed, key=lambda link: link.probed_at), now)
 
@@ -546,10 +546,10 @@ class Links:
         if self.search.seconds(now) > timeouts.LEARN_AFTER_SECONDS:
             self.learn_endpoints(now)
         for link in self.all:
-            if link.state is LinkState.CLOSED and now >= link.barred_until:
+            if link.state is LinkState.CLOSED and now >= link.banned_until:
                 self.open(link, now)
 
-    def ask_around(self, now: float, wait_seconds: float) -> None:
+    def probe_others(self, now: float, wait_seconds: float) -> None:
         """Probes all connected nodes, except those that were probed within the last `wait_seconds`.
 
         Connects to one more, unless two can be asked: a third one would know no more.
@@ -573,29 +573,29 @@ class Links:
         first = self.all[0]
         if self.prefers_near and now >= self._near_due_at and not self._follows_leader(first):
             self._near_due_at = now + timeouts.ASK_NEAR_SECONDS  # it may be back, or know the new leader
-            if first.state is LinkState.CLOSED and now >= first.barred_until:
+            if first.state is LinkState.CLOSED and now >= first.banned_until:
                 self.open(first, now)
             elif first.may_probe(now):
                 self.probe(first, now)
 
-    def close_spare(self) -> None:
+    def close_duplicates(self) -> None:
         """Closes second links to the same node, which a search opens when nodes name each other's endpoints
         differently from the client. A relayed link is such a link once the direct way is open."""
         seen: set[str | None] = set()
         relayed = [link for link in self.all if link.is_relayed and link is not self.believed_leader]
         for link in (*sorted(self.ready(), key=lambda link: link is not self.believed_leader), *relayed):
             if link.node in seen and not (
-                link.pending or link.parked or link.waiting or link.connection.channels
+                link.pending or link.long_polls or link.waiting or link.connection.channels
             ):
                 self.close(link)
             seen.add(link.node)
 
-    def judge(self, link: Link, now: float) -> Verdict:
+    def judge(self, link: Link, now: float) -> LinkVerdict:
         """Decides what to do with a link that owes answers, and changes nothing."""
         if link.state is not LinkState.READY:
             return link.health.judge_greeting(now)
         if link.reclaim_at is not None and now >= link.reclaim_at:
-            return Verdict.RECLAIM
+            return LinkVerdict.RECLAIM
         others = (other.health for other in self.ready() if other is not link)
         others_answer = any(now - other.heard_at < timeouts.SILENT_SECONDS for other in others)
-        return link.health.judge_answers(now, self.extra_wait, others_answer=others_answer)
+        return link.health.judge_answers(now, self.margin, others_answer=others_answer)

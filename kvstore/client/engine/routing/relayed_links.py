@@ -16,7 +16,7 @@ from typing import Final
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.routing.link import Link, LinkState
 from kvstore.protocol.channels import node_endpoint
-lazy from kvstore.client.engine.routing.pool import Links
+lazy from kvstore.client.engine.routing.pool import LinkPool
 lazy from kvstore.client.ops.call import Call
 lazy from kvstore.client.results import NodeStatus
 
@@ -27,12 +27,12 @@ MAX_HANG_UPS: Final = 5
 class RelayedLinks:
     """Owned by the links of one client."""
 
-    def __init__(self, links: Links) -> None:
+    def __init__(self, links: LinkPool) -> None:
         self._links = links
         self.advertised: dict[str, str] = {}  # client endpoints by node, as the members report them
         self.leader: str | None = None  # the name of the last leader that a node reported
         # This client has needed a relayed link. So endpoints at which no member ever answered prove nothing.
-        self.is_confined = False
+        self.needs_relay = False
         self._by_node: dict[str, Link] = {}
         self._rotation = 0  # among the relay links
 
@@ -41,7 +41,7 @@ class RelayedLinks:
         self.note_members(status.members, {**status.peers, status.node: status.client_endpoint})
         if status.leader is not None and status.term >= self._links.leader_term:
             self.leader = status.leader
-        self.is_confined |= link.is_relayed
+        self.needs_relay |= link.is_relayed
         link.watch_id, link.stalls, link.hang_ups = status.watch_id, 0, 0
         link.is_advertised = (
             link.endpoint == status.client_endpoint and link.endpoint not in status.peers.values()
@@ -80,7 +80,7 @@ class RelayedLinks:
                 return None
             link = self._by_node[node] = Link(node_endpoint(node))
             link.node, link.is_relayed = node, True
-            link.barred_until = float("inf")  # only this class opens it
+            link.banned_until = float("inf")  # only this class opens it
             self._links.all.append(link)
         return self._by_node[node]
 
@@ -108,13 +108,12 @@ class RelayedLinks:
             return False
         if direct.connection.connected_at is not None:
             return (
-                now - direct.connection.connected_at
-                < timeouts.SILENT_SECONDS + self._links.extra_wait.for_all()
+                now - direct.connection.connected_at < timeouts.SILENT_SECONDS + self._links.margin.for_all()
             )
-        if self.is_confined and direct.node is None:
+        if self.needs_relay and direct.node is None:
             return False
         slowest = max((link.connection.delay_seconds(now) for link in self._links.ready()), default=0.0)
-        extra_seconds = timeouts.CROWD_FACTOR * slowest + self._links.extra_wait.for_all()
+        extra_seconds = timeouts.CROWD_FACTOR * slowest + self._links.margin.for_all()
         return now - direct.connection.opened_at < timeouts.DIRECT_SECONDS + extra_seconds
 
     def try_direct(self, now: float) -> None:
@@ -133,7 +132,7 @@ class RelayedLinks:
         is_old = link.connection.refused or now - link.connection.opened_at >= timeouts.DIRECT_AGAIN_SECONDS
         if link.is_connecting and is_old:
             self._links.close(link)
-        if link.state is LinkState.CLOSED and now >= link.barred_until:
+        if link.state is LinkState.CLOSED and now >= link.banned_until:
             self._links.open(link, now)
 
     # -- the leader ------------------------------------------------------------------------------------
@@ -188,14 +187,14 @@ class RelayedLinks:
         """Yields the links that may be to a load balancer, and have been of no use to this search. With each
         comes whether its connection may only be slow, which counts once in a search."""
         links = self._links
-        is_long = links.search.seconds(now) >= timeouts.SILENT_SECONDS + links.extra_wait.for_all()
+        is_long = links.search.seconds(now) >= timeouts.SILENT_SECONDS + links.margin.for_all()
         for link in links.all[: len(links.configured)]:
             if link.state is LinkState.READY:
                 is_silent = len(link.connection.open_probes) > 2  # for about a second
                 is_old = now - link.connection.opened_at >= timeouts.SILENT_SECONDS
-                spared_seconds = now - link.connection.spared_until  # since its extra time has ended
-                if (is_long or is_silent) and is_old and spared_seconds >= 0 and self.may_redial(link):
-                    yield link, is_silent and spared_seconds > links.search.seconds(now)
+                overtime_seconds = now - link.connection.kept_until  # since its extra time has ended
+                if (is_long or is_silent) and is_old and overtime_seconds >= 0 and self.may_redial(link):
+                    yield link, is_silent and overtime_seconds > links.search.seconds(now)
             elif is_long and self.gives_up_opening(link, now):
                 yield link, True
         for link in links.all:
@@ -212,7 +211,7 @@ class RelayedLinks:
 
         A handshake may just be slow, so each further attempt has twice the time.
         """
-        seconds = timeouts.SILENT_SECONDS * (2 << link.stalls) + self._links.extra_wait.for_all()
+        seconds = timeouts.SILENT_SECONDS * (2 << link.stalls) + self._links.margin.for_all()
         is_late = link.is_connecting and now - link.connection.opened_at >= seconds
         is_given_up = is_late and self.may_redial(link)
         link.stalls = min(link.stalls + is_given_up, 2)
@@ -229,7 +228,7 @@ class RelayedLinks:
 
     # -- calls for one node ----------------------------------------------------------------------------
 
-    def way_for(self, call: Call, now: float) -> Link | Exception | None:
+    def route_for(self, call: Call, now: float) -> Link | Exception | None:
         """Returns the link for a call that names its node, or why there is none. None: it has to wait.
 
         If the caller gave an endpoint, `call.pinned` is its link, which gets the call when all else fails.
@@ -238,7 +237,7 @@ class RelayedLinks:
         if (link := self.ready(node)) is not None:
             return link
         is_alone = links.first_ready() is None
-        if call.pinned is not None and not self._relay_links(node) and not (is_alone and self.is_confined):
+        if call.pinned is not None and not self._relay_links(node) and not (is_alone and self.needs_relay):
             return call.pinned
         direct = call.pinned or self.direct(node)
         if direct is not None and not call.tried_direct:
@@ -258,10 +257,10 @@ class RelayedLinks:
         """No relayed link leads to a node. Returns None while the direct way may still open."""
         if direct is None:
             return self._links.unreachable(node_endpoint(node))
-        is_hopeless = self.is_confined and now - direct.connection.opened_at > timeouts.SILENT_SECONDS
+        is_hopeless = self.needs_relay and now - direct.connection.opened_at > timeouts.SILENT_SECONDS
         if direct.state is LinkState.OPENING and not direct.connection.refused and not is_hopeless:
             return None
         mismatch = self._links.mismatch
-        if mismatch is not None and mismatch.endpoint == direct.endpoint and now < direct.barred_until:
+        if mismatch is not None and mismatch.endpoint == direct.endpoint and now < direct.banned_until:
             return mismatch
         return self._links.unreachable(direct.endpoint)

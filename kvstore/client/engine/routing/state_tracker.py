@@ -18,27 +18,27 @@ from kvstore.client.results import State
 REFUSED_SECONDS: Final = 3.0  # a node that hangs up for less time may only be busy or starting
 
 
-class Standing:
+class StateTracker:
     """Owned by the core."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self.state = State.SUSPENDED
         self.changes: deque[State] = deque(maxlen=64)  # taken by the core's owner, for its listeners
-        self.doubted_until = 0.0  # 0: no call has failed since the last one was served
-        self._doubted_term = 0
+        self.failing_until = 0.0  # 0: no call has failed since the last one was served
+        self._failing_term = 0
         self._endpoints = ",".join(endpoints)
         self._has_told_of_loss = False  # in the log, and not yet of the recovery
         self._tell_at: float | None = None  # of the present outage; None: there is none, or the log has it
         self._refused_at: float | None = None  # the first refusal of the key since a leader was in reach
         self._has_told_of_refusal = False
-        self._has_told_of_stranger = False  # in the present outage
+        self._has_told_of_other_cluster = False  # in the present outage
 
     def note_failure(self, term: int, now: float) -> None:
         """A call that needs the leader of this term was not served."""
-        self._doubted_term, self.doubted_until = term, now + DEAD_SECONDS
+        self._failing_term, self.failing_until = term, now + DEAD_SECONDS
 
     def note_service(self, *, has_leader: bool) -> None:
-        self.doubted_until = 0.0
+        self.failing_until = 0.0
         if has_leader and self.state is State.SUSPENDED:
             self.set(State.CONNECTED)
 
@@ -52,17 +52,17 @@ class Standing:
             effect = "no change arrives until the key file is replaced or accepted. The client keeps trying"
             client_log().warning("event=key_refused reason=%r effect=%r", str(rejection), effect)
 
-    def note_stranger(self, mismatch: Exception | None) -> None:
+    def note_other_cluster(self, mismatch: Exception | None) -> None:
         """Only another cluster answers. The client's own may still return at another address."""
-        if self._has_told_of_loss and not self._has_told_of_stranger:
-            self._has_told_of_stranger = True
+        if self._has_told_of_loss and not self._has_told_of_other_cluster:
+            self._has_told_of_other_cluster = True
             effect = "the client keeps waiting for its own. After a wipe or restore, restart this program"
             log_loss("event=other_cluster reason=%r effect=%r", str(mismatch), effect)
 
     def note_leader(self, term: int, now: float) -> None:
         """A leader is within reach, as the nodes say."""
         self._refused_at, self._has_told_of_refusal = None, False
-        if self.state is State.SUSPENDED and (term > self._doubted_term or now >= self.doubted_until):
+        if self.state is State.SUSPENDED and (term > self._failing_term or now >= self.failing_until):
             self.set(State.CONNECTED)
 
     def note_loss(self, now: float) -> None:
@@ -84,6 +84,6 @@ class Standing:
         if state is State.CONNECTED:
             if self._has_told_of_loss:
                 log_loss("event=cluster_recovered endpoints=%s", self._endpoints)
-            self._tell_at, self._has_told_of_loss, self._has_told_of_stranger = None, False, False
+            self._tell_at, self._has_told_of_loss, self._has_told_of_other_cluster = None, False, False
         self.state = state
         self.changes.append(state)

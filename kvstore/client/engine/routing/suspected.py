@@ -13,11 +13,11 @@ from typing import NamedTuple
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.routing.connection import Connection
 from kvstore.client.engine.routing.link import Link, LinkState
-lazy from kvstore.client.engine.routing.pool import Links, Wire
+lazy from kvstore.client.engine.routing.pool import LinkPool, Wire
 lazy from kvstore.client.ops.call import Call
 
 
-class Former(NamedTuple):
+class Suspect(NamedTuple):
     """A connection, and what its link was like when it was given up."""
 
     link: Link
@@ -27,13 +27,13 @@ class Former(NamedTuple):
     given_up_at: float
 
 
-class FormerConnections:
+class SuspectedConnections:
     """Owned by the links of one client. A link has at most one former connection, and none while READY."""
 
-    def __init__(self, links: Links, wire: Wire) -> None:
+    def __init__(self, links: LinkPool, wire: Wire) -> None:
         self._links = links
         self._wire = wire
-        self.by_connection: dict[int, Former] = {}
+        self.by_connection: dict[int, Suspect] = {}
 
     def keep(self, link: Link, now: float) -> None:
         """Lets the link's connection stay open when the link is closed next.
@@ -47,8 +47,8 @@ class FormerConnections:
         if earlier is None or now - earlier.given_up_at >= young_seconds:
             self.close_of(link)
             calls = [(number, call.serial, call) for number, call in link.pending.items() if not call.pinned]
-            former = Former(link, copy(link.connection), link.state, calls, now)
-            self.by_connection[link.connection.number] = former
+            suspect = Suspect(link, copy(link.connection), link.state, calls, now)
+            self.by_connection[link.connection.number] = suspect
 
     def restore(self, number: int, now: float) -> list[Call]:
         """Returns a link to this connection. Returns the calls that are pending there again: those that were
@@ -60,7 +60,7 @@ class FormerConnections:
         if connection.relay_link is not None:
             connection.relay_link.connection.channels.add(number)
         if state is LinkState.READY:
-            connection.spare(now - link.health.heard_at, now)
+            connection.keep_longer(now - link.health.heard_at, now)
         link.health.heard_at = now  # as on a new connection: the silence has doubled the link's limit already
         self._links.counters["connections_restored"] += 1
         takes_calls = state is LinkState.READY and self._links.believed_leader in (None, link)
@@ -76,17 +76,17 @@ class FormerConnections:
     def resume_channel(self, link: Link, relay_link: Link, now: float) -> bool:
         """Opens a relayed link with its former channel, if that passes through `relay_link`. A new channel
         there would end the former one, and lose its answers. Returns whether it did."""
-        former = self._of(link)
-        if former is None or former.connection.outlet != relay_link.connection.number:
+        suspect = self._of(link)
+        if suspect is None or suspect.connection.outlet != relay_link.connection.number:
             return False
-        number = former.connection.number
-        if former.connection.is_resumed:  # it has had its second chance
+        number = suspect.connection.number
+        if suspect.connection.is_resumed:  # it has had its second chance
             self.close(number)
             return False
-        former.connection.is_resumed = True
-        self.by_connection[number] = former._replace(state=LinkState.OPENING)
+        suspect.connection.is_resumed = True
+        self.by_connection[number] = suspect._replace(state=LinkState.OPENING)
         self.restore(number, now)
-        former.connection.opened_at = former.connection.connected_at = now
+        suspect.connection.opened_at = suspect.connection.connected_at = now
         return True
 
     def is_answered(self, channel: int, link: Link, frame: bytes) -> bool:
@@ -94,41 +94,41 @@ class FormerConnections:
 
         An empty frame ends the channel instead. Its node would drop all further frames of it.
         """
-        former = self.by_connection.get(channel)
-        is_inside = former is not None and former.connection.outlet == link.connection.number != channel
+        suspect = self.by_connection.get(channel)
+        is_inside = suspect is not None and suspect.connection.outlet == link.connection.number != channel
         if is_inside and not frame:
             self.close(channel)
         return is_inside and bool(frame)
 
     def close_if_overtaken(self, number: int) -> None:
         """Closes a former connection that has finished its handshake later than its successor."""
-        former = self.by_connection.get(number)
-        if former is not None and former.link.connection.connected_at is not None:
+        suspect = self.by_connection.get(number)
+        if suspect is not None and suspect.link.connection.connected_at is not None:
             self.close(number)
 
     def close(self, number: int) -> None:
-        former = self.by_connection.pop(number, None)
-        if former is None:
+        suspect = self.by_connection.pop(number, None)
+        if suspect is None:
             return
-        outlet = former.connection.outlet
+        outlet = suspect.connection.outlet
         if outlet == number:
             self._wire.close(number)
         elif outlet in self._links.by_connection or outlet in self.by_connection:
-            self._wire.send(outlet, former.connection.head)  # an empty frame ends a channel
+            self._wire.send(outlet, suspect.connection.head)  # an empty frame ends a channel
 
     def close_of(self, link: Link) -> None:
-        if (former := self._of(link)) is not None:
-            self.close(former.connection.number)
+        if (suspect := self._of(link)) is not None:
+            self.close(suspect.connection.number)
 
     def close_unawaited(self) -> None:
         """Closes all but the handshakes that pinned calls wait for: a leader is of no use to those."""
-        for number, former in list(self.by_connection.items()):
-            if not (former.connection.connected_at is None and former.link.waiting):
+        for number, suspect in list(self.by_connection.items()):
+            if not (suspect.connection.connected_at is None and suspect.link.waiting):
                 self.close(number)
 
     def close_all(self) -> None:
         for number in list(self.by_connection):
             self.close(number)
 
-    def _of(self, link: Link) -> Former | None:
+    def _of(self, link: Link) -> Suspect | None:
         return next((each for each in self.by_connection.values() if each.link is link), None)

@@ -14,7 +14,7 @@ from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import NO_EPOCH, ClusterEvent, StreamHeader
 
 
-class Messages:
+class StreamDecoder:
     """Decodes published messages, and calls the client's watches back.
 
     Malformed ones are counted and dropped.

@@ -9,7 +9,7 @@ from typing import Final
 
 from kvstore import errors, protocol
 from kvstore.client.engine.core import ClientCore
-from kvstore.client.engine.watching.watch import ClusterWatch, Phase, Watch
+from kvstore.client.engine.watching.watch import ClusterWatch, Watch, WatchPhase
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.kv import history_call, status_call
 
@@ -39,19 +39,19 @@ class HistoryRequests:
         self._on_failure = on_failure  # the core takes no call
         self._answers: list[tuple[Watch, int, Call]] = []
         self._asked = 0  # calls that are in flight, or whose answers were not taken yet
-        self.put_off: dict[Watch, tuple[int, Call]] = {}  # these wait for memory, or for fewer in flight
+        self.deferred: dict[Watch, tuple[int, Call]] = {}  # these wait for memory, or for fewer in flight
 
     @property
     def is_busy(self) -> bool:
         return self._asked >= MAX_ASKED
 
     def forget(self, watch: Watch) -> None:
-        self.put_off.pop(watch, None)
+        self.deferred.pop(watch, None)
 
     def ask_history(self, watch: Watch, now: float) -> None:
         """Asks for the next page of history, or for the node's status if this is a watch of the cluster."""
         assert watch.subscriber is not None, f"history wanted while {watch.phase.value}"
-        watch.phase, watch.is_asking_progress = Phase.HISTORY, False
+        watch.phase, watch.is_asking_progress = WatchPhase.HISTORY, False
         watch.attempt += 1
         if isinstance(watch, ClusterWatch):
             watch.wants_status = False
@@ -83,12 +83,12 @@ class HistoryRequests:
         for watch in polling:
             if now < watch.polled_at + pause_seconds:
                 continue
-            if now - watch.placeless_since < POLLING_SECONDS:
+            if now - watch.unassigned_since < POLLING_SECONDS:
                 self.poll(watch, now)
             else:
-                watch.phase, watch.placeless_since = Phase.PLACELESS, now
+                watch.phase, watch.unassigned_since = WatchPhase.UNASSIGNED, now
 
-    def hand_out(self, on_answer: Callable[[Watch, Call, float], None], now: float) -> None:
+    def dispatch(self, on_answer: Callable[[Watch, Call, float], None], now: float) -> None:
         """Passes on the answers that are not out of date, and then sends the calls that have room now."""
         while self._answers:
             answers, self._answers = self._answers, []
@@ -96,9 +96,9 @@ class HistoryRequests:
             for watch, attempt, call in answers:
                 if watch.attempt == attempt:
                     on_answer(watch, call, now)
-        while self.put_off and not self.is_busy and self._has_room(self._asked):
-            watch = next(iter(self.put_off))
-            attempt, call = self.put_off.pop(watch)
+        while self.deferred and not self.is_busy and self._has_room(self._asked):
+            watch = next(iter(self.deferred))
+            attempt, call = self.deferred.pop(watch)
             if watch.attempt == attempt:
                 self._ask(watch, call, now)
 
@@ -107,9 +107,9 @@ class HistoryRequests:
         call = history_call(*span, HISTORY_BYTES, is_full=watch.is_full, is_tree=watch.is_tree)
         if is_linearizable:
             call.kind = protocol.READ
-        lacks_room = watch.next_revision and (self.put_off or not self._has_room(self._asked))
+        lacks_room = watch.next_revision and (self.deferred or not self._has_room(self._asked))
         if lacks_room or self.is_busy:
-            self.put_off[watch] = watch.attempt, call
+            self.deferred[watch] = watch.attempt, call
         else:
             self._ask(watch, call, now)
 

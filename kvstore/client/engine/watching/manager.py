@@ -23,12 +23,12 @@ from kvstore.base.codes import USERS_TOPIC
 from kvstore.client.engine.core import ClientCore
 from kvstore.client.engine.routing.pool import Link
 from kvstore.client.engine.timeouts import BUSY_SECONDS
-from kvstore.client.engine.watching.decoder import Messages
+from kvstore.client.engine.watching.decoder import StreamDecoder
 from kvstore.client.engine.watching.history_requests import HistoryRequests
 from kvstore.client.engine.watching.node_choice import ASK_AGAIN_SECONDS, OTHERS_SECONDS, choose_node
-from kvstore.client.engine.watching.queues import Queues
+from kvstore.client.engine.watching.queues import WatchQueues
 from kvstore.client.engine.watching.stream_health import (
-    DOUBT_EARLY_SECONDS,
+    PROBE_EARLY_SECONDS,
     TICK_SECONDS,
     StreamHealth,
     StreamVerdict,
@@ -38,10 +38,10 @@ from kvstore.client.engine.watching.watch import (
     MAX_BATCHES,
     MAX_WATCH_BYTES,
     ClusterWatch,
-    Phase,
     Stream,
     Subscriber,
     Watch,
+    WatchPhase,
     size_bytes_of,
 )
 from kvstore.client.ops.call import Call
@@ -49,13 +49,13 @@ from kvstore.client.results import History, NodeStatus, WatchBatch
 from kvstore.protocol import CLUSTER_TOPIC
 from kvstore.protocol.watch import ClusterEvent, StreamHeader
 
-__all__ = ["MAX_BATCHES", "MAX_WATCH_BYTES", "Phase", "SubscriberWire", "Watch", "Watches"]
+__all__ = ["MAX_BATCHES", "MAX_WATCH_BYTES", "SubscriberWire", "Watch", "WatchManager", "WatchPhase"]
 
 RESUME_FRACTION: Final = 4  # a full watch resumes when its queue is down to a quarter of the limit
 RETRY_SECONDS: Final = 0.05  # the pause between two searches for a node to serve a watch
 
 
-class Watches:
+class WatchManager:
     """All watches of one client. Owned by that client."""
 
     def __init__(
@@ -70,8 +70,8 @@ class Watches:
         self._watches: dict[Watch, None] = {}  # an ordered set of the watches that have not ended
         self._nodeless: dict[Watch, None] = {}  # the watches that have no node at the moment
         self._subscribers = Subscribers(core.links, wire, lingers=lingers)
-        self._queues = Queues(core.counters, lambda: self.on_queue())
-        self._messages = Messages(
+        self._queues = WatchQueues(core.counters, lambda: self.on_queue())
+        self._decoder = StreamDecoder(
             core.counters,
             on_stream=self._on_stream,
             on_pulse=self._subscribers.weigh_pulse,
@@ -101,9 +101,9 @@ class Watches:
         """Returns the watches that have a batch and have not ended."""
         return self._queues.nonempty()
 
-    def is_put_off(self, watch: Watch) -> bool:
+    def is_deferred(self, watch: Watch) -> bool:
         """Tells whether a watch waits for memory, or for fewer calls in flight, to read its history."""
-        return watch in self._requests.put_off
+        return watch in self._requests.deferred
 
     # -- consumers ---------------------------------------------------------------------------------------
 
@@ -114,18 +114,18 @@ class Watches:
             raise errors.WatchRangeEmpty("watcher range is empty")
         self._watches[watch] = self._nodeless[watch] = None
         self.setbacks += 1
-        watch.placeless_since = now
-        self._place(watch, now)
+        watch.unassigned_since = now
+        self._assign(watch, now)
 
     def adopt(self, watch: Watch, now: float) -> None:
         """Takes over a watch from an engine that an exception has left inconsistent."""
-        if watch.phase is not Phase.ENDED:
+        if watch.phase is not WatchPhase.ENDED:
             watch.forget_node(now)
             self._watches[watch] = self._nodeless[watch] = None
             self._queues.note_fed(watch)
             self.setbacks += 1
             self._tick_at = now
-        if watch.is_established or watch.phase is Phase.ENDED:
+        if watch.is_established or watch.phase is WatchPhase.ENDED:
             watch.on_ready()
 
     def take(self, watch: Watch, now: float) -> WatchBatch | None:
@@ -134,7 +134,7 @@ class Watches:
             return None
         batch = watch.queue.popleft()
         watch.queued_bytes = watch.queued_bytes - size_bytes_of(batch) if watch.queue else 0
-        if watch.phase is Phase.FULL:
+        if watch.phase is WatchPhase.FULL:
             few = len(watch.queue) * RESUME_FRACTION <= MAX_BATCHES
             if few and watch.queued_bytes * RESUME_FRACTION <= MAX_WATCH_BYTES:
                 self._resume(watch, now)
@@ -144,13 +144,13 @@ class Watches:
         if watch.subscriber is not None:
             self._requests.ask_history(watch, now)
         else:
-            watch.phase = Phase.PLACELESS
-            watch.placeless_since = now
-            self._place(watch, now)
+            watch.phase = WatchPhase.UNASSIGNED
+            watch.unassigned_since = now
+            self._assign(watch, now)
 
     def rewind(self, watch: Watch) -> None:
         """Drops a watch's queue except for its first batch. The rest is read from the history later."""
-        if len(watch.queue) > 1 and watch.phase is not Phase.ENDED:
+        if len(watch.queue) > 1 and watch.phase is not WatchPhase.ENDED:
             first = watch.queue[0]
             watch.queue.clear()
             watch.queued_bytes, watch.next_revision = 0, first.revision + 1
@@ -177,7 +177,7 @@ class Watches:
         It is queued as soon as a node has reported up to which revision all events were seen.
         """
         watch.is_progress_asked = True
-        if watch.phase is Phase.STREAMING:
+        if watch.phase is WatchPhase.STREAMING:
             self._requests.ask_history(watch, now)
             watch.is_asking_progress = True
 
@@ -196,11 +196,11 @@ class Watches:
             self._end(watch, error)
 
     def _end(self, watch: Watch, error: Exception | None) -> None:
-        if watch.phase is Phase.ENDED:
+        if watch.phase is WatchPhase.ENDED:
             return
         self._leave(watch, is_cancelled=error is None)
         watch.error = error
-        watch.phase = Phase.ENDED
+        watch.phase = WatchPhase.ENDED
         if error is None:
             watch.next_revision = watch.revision + 1  # a cancelled watch discards its queue
             watch.queue.clear()
@@ -211,12 +211,12 @@ class Watches:
 
     # -- nodes -------------------------------------------------------------------------------------------
 
-    def _place(self, watch: Watch, now: float) -> None:
+    def _assign(self, watch: Watch, now: float) -> None:
         """Finds a node for a watch that has none. If no node can serve it, _tick() soon tries again."""
         link = choose_node(self._core, watch, now)
         if not isinstance(link, Link):
             if isinstance(link, errors.Overloaded) and (watch.is_established or watch.is_continuation):
-                watch.phase, watch.placeless_since = Phase.POLLING, now
+                watch.phase, watch.unassigned_since = WatchPhase.POLLING, now
                 self._requests.poll(watch, now)
             elif link is not None:
                 self._end(watch, link)
@@ -241,7 +241,7 @@ class Watches:
         stream.watches.append(watch)
         watch.subscriber = subscriber
         self._nodeless.pop(watch, None)
-        watch.phase = Phase.SUBSCRIBING
+        watch.phase = WatchPhase.SUBSCRIBING
         self._tick_at = self._tick_at or now + TICK_SECONDS
         if stream.is_live:
             self._requests.ask_history(watch, now)
@@ -253,7 +253,7 @@ class Watches:
         watch.buffer.clear()
         watch.buffered_bytes = 0
         subscriber, watch.subscriber = watch.subscriber, None
-        watch.phase = Phase.PLACELESS
+        watch.phase = WatchPhase.UNASSIGNED
         if subscriber is None:
             return
         self._nodeless[watch] = None
@@ -268,30 +268,30 @@ class Watches:
         A watch with a full queue gets its new node only when its consumer has taken enough.
         """
         self.counters["watch_moves"] += 1
-        was_full = watch.phase is Phase.FULL
+        was_full = watch.phase is WatchPhase.FULL
         if watch.subscriber is not None:
             watch.failed.add(watch.subscriber.link.endpoint)
         self._leave(watch)
         if was_full:
-            watch.phase = Phase.FULL
+            watch.phase = WatchPhase.FULL
             return
-        is_hasty = now - watch.placeless_since < RETRY_SECONDS
-        watch.placeless_since = now
-        if is_hasty:
+        is_too_soon = now - watch.unassigned_since < RETRY_SECONDS
+        watch.unassigned_since = now
+        if is_too_soon:
             self._tick_at = min(self._tick_at or now + RETRY_SECONDS, now + RETRY_SECONDS)
         else:
-            self._place(watch, now)
+            self._assign(watch, now)
 
     # -- history -----------------------------------------------------------------------------------------
 
     def _on_answer(self, watch: Watch, call: Call, now: float) -> None:
         if isinstance(call.error, errors.PermissionDenied) and watch.is_tree and not watch.is_established:
             self._narrow(watch, now)
-        elif watch.phase is Phase.HISTORY:
+        elif watch.phase is WatchPhase.HISTORY:
             self._on_history(watch, call, now)
-        elif watch.phase is Phase.SUBSCRIBING:
+        elif watch.phase is WatchPhase.SUBSCRIBING:
             self._on_rights(watch, call)
-        elif watch.phase is Phase.POLLING:
+        elif watch.phase is WatchPhase.POLLING:
             self._on_poll(watch, call, now)
 
     def _on_history(self, watch: Watch, call: Call, now: float) -> None:
@@ -338,8 +338,8 @@ class Watches:
         """Retries a refused tree watch without the tree's own key, as the user may read only keys below."""
         self._leave(watch)
         watch.leave_out_own_key()
-        self._place(watch, now)
-        if watch.phase is Phase.SUBSCRIBING:
+        self._assign(watch, now)
+        if watch.phase is WatchPhase.SUBSCRIBING:
             self._requests.ask_rights(watch, now)  # at once: a node refuses a subscription only by silence
 
     def _on_rights(self, watch: Watch, call: Call) -> None:
@@ -360,7 +360,7 @@ class Watches:
             self._requests.ask_history(watch, now)  # the members have changed since the node was asked
             return
         watch.failed.clear()
-        watch.phase = Phase.STREAMING
+        watch.phase = WatchPhase.STREAMING
         watch.compare(status)
         if not watch.is_established:
             watch.is_established = True
@@ -377,13 +377,13 @@ class Watches:
 
     def _stream(self, watch: Watch, now: float) -> None:
         """Switches from the history to the stream, beginning with the messages that were buffered."""
-        watch.phase = Phase.STREAMING
+        watch.phase = WatchPhase.STREAMING
         kept, watch.buffer = watch.buffer, []
         watch.buffered_bytes = 0
         for header, batches in kept:
-            if watch.phase is Phase.STREAMING:
+            if watch.phase is WatchPhase.STREAMING:
                 self._advance(watch, header, batches, now)
-            elif watch.phase is Phase.HISTORY:
+            elif watch.phase is WatchPhase.HISTORY:
                 self._queues.keep(watch, header, batches)
 
     def _on_poll(self, watch: Watch, call: Call, now: float) -> None:
@@ -414,27 +414,28 @@ class Watches:
             subscriber.has_ended = True
             watches = [watch for stream in subscriber.streams.values() for watch in stream.watches]
             for watch in watches:
-                was_full = watch.phase is Phase.FULL
+                was_full = watch.phase is WatchPhase.FULL
                 self._leave(watch)
-                watch.phase, watch.placeless_since = Phase.FULL if was_full else Phase.PLACELESS, now
+                watch.phase = WatchPhase.FULL if was_full else WatchPhase.UNASSIGNED
+                watch.unassigned_since = now
             for watch in watches:
-                if watch.phase is Phase.PLACELESS:
-                    self._place(watch, now)
+                if watch.phase is WatchPhase.UNASSIGNED:
+                    self._assign(watch, now)
 
     def on_message(self, connection: int, parts: list[bytes], now: float) -> None:
         subscriber = self._subscribers.get(connection)
         if subscriber is not None and subscriber.id_topic:
             self._change_way(self._subscribers.identify(subscriber, parts, now), now)
         else:
-            self._messages.take(subscriber, parts, now)
+            self._decoder.take(subscriber, parts, now)
 
     def _on_stream(self, stream: Stream, header: StreamHeader, batches: list[WatchBatch], now: float) -> None:
         for watch in list(stream.watches):
-            if watch.phase is Phase.STREAMING:
+            if watch.phase is WatchPhase.STREAMING:
                 self._advance(watch, header, batches, now)
-            elif watch.phase is Phase.SUBSCRIBING:
+            elif watch.phase is WatchPhase.SUBSCRIBING:
                 self._requests.ask_history(watch, now)  # the history also has the events of this message
-            elif watch.phase is Phase.HISTORY:
+            elif watch.phase is WatchPhase.HISTORY:
                 self._queues.keep(watch, header, batches)
 
     def _on_refusal(self, stream: Stream, now: float) -> None:
@@ -457,7 +458,7 @@ class Watches:
         for watch in list(stream.watches):
             assert isinstance(watch, ClusterWatch), f"a watch of {watch.key!r} heard {event}"
             watch.hear(event)
-            if watch.wants_status and watch.phase is not Phase.HISTORY:
+            if watch.wants_status and watch.phase is not WatchPhase.HISTORY:
                 self._requests.ask_history(watch, now)
 
     def _advance(self, watch: Watch, header: StreamHeader, batches: list[WatchBatch], now: float) -> None:
@@ -510,7 +511,7 @@ class Watches:
         """Takes pages of history, and looks for silent streams. Called whenever something has happened."""
         while self._core.ended_channels:
             self.on_lost(self._core.ended_channels.pop(), now)
-        self._requests.hand_out(self._on_answer, now)
+        self._requests.dispatch(self._on_answer, now)
         if self._tick_at is not None and now >= self._tick_at:
             self._health.begin_check(now - self._tick_at)
             self._tick(now)
@@ -518,34 +519,34 @@ class Watches:
     def _tick(self, now: float) -> None:
         self._tick_at = now + TICK_SECONDS if self._watches or self._subscribers.all() else None
         self._core.links.ask_for_origin(now)
-        for subscriber in self._subscribers.tend(now):
+        for subscriber in self._subscribers.tick(now):
             self._change_way(subscriber, now)
         for link in self._subscribers.silent_links(now):
             self._core.failover.redial(link, now, may_be_slow=True)
-        doubted: dict[Link, float] = {}  # by how much the most silent stream of each is overdue
+        silent_links: dict[Link, float] = {}  # by how much the most silent stream of each is overdue
         for subscriber in self._subscribers.all():
             if self._health.is_behind(subscriber, self._core.revision, now):
-                self._shun(subscriber, now)
+                self._avoid(subscriber, now)
             for stream in self._health.suspects(subscriber, now):
                 verdict, overdue_seconds = self._health.judge(subscriber, stream, now)
-                if overdue_seconds > doubted.get(subscriber.link, -DOUBT_EARLY_SECONDS):
-                    doubted[subscriber.link] = overdue_seconds
+                if overdue_seconds > silent_links.get(subscriber.link, -PROBE_EARLY_SECONDS):
+                    silent_links[subscriber.link] = overdue_seconds
                 self._carry_out(verdict, subscriber, stream, now)
                 if verdict is StreamVerdict.USE_CHANNEL:
                     break  # all its streams have left
-        for link, overdue_seconds in doubted.items():
-            self._doubt(link, overdue_seconds, now)
-        self._requests.poll_due([watch for watch in self._nodeless if watch.phase is Phase.POLLING], now)
+        for link, overdue_seconds in silent_links.items():
+            self._probe_nodes(link, overdue_seconds, now)
+        self._requests.poll_due([watch for watch in self._nodeless if watch.phase is WatchPhase.POLLING], now)
         for watch in list(self._nodeless):
-            if watch.phase is Phase.PLACELESS:
-                self._place(watch, now)
+            if watch.phase is WatchPhase.UNASSIGNED:
+                self._assign(watch, now)
 
-    def _shun(self, subscriber: Subscriber, now: float) -> None:
+    def _avoid(self, subscriber: Subscriber, now: float) -> None:
         """Moves the watches of keys off a node that lags."""
         subscriber.revision = 0  # reset, since the remaining cluster watches carry no revision
         for topic, stream in list(subscriber.streams.items()):
             for watch in list(stream.watches) if topic != CLUSTER_TOPIC else ():
-                subscriber.link.shunned_until = now + BUSY_SECONDS
+                subscriber.link.avoided_until = now + BUSY_SECONDS
                 self._move(watch, now)
 
     def _carry_out(self, verdict: StreamVerdict, subscriber: Subscriber, stream: Stream, now: float) -> None:
@@ -563,7 +564,7 @@ class Watches:
             for watch in [each for each in stream.watches if not isinstance(each, ClusterWatch)]:
                 self._requests.ask_rights(watch, now)
 
-    def _doubt(self, link: Link, overdue_seconds: float, now: float) -> None:
+    def _probe_nodes(self, link: Link, overdue_seconds: float, now: float) -> None:
         """Finds out which nodes answer, and how quickly. A stream of `link` is silent, or soon will be."""
         links = self._core.links
         # A silent node may have left the cluster, and another one may have joined. A client that only watches
@@ -571,7 +572,7 @@ class Watches:
         links.learn_endpoints(now)
         links.probe_all(now, ASK_AGAIN_SECONDS)
         if not self._health.is_excused:  # otherwise the messages may only be unread
-            self._core.failover.doubt(link, now)
+            self._core.failover.check_suspect(link, now)
             if overdue_seconds > 0:
                 links.open_all(now)
             if 0 < overdue_seconds < OTHERS_SECONDS:

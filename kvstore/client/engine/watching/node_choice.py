@@ -21,7 +21,7 @@ def choose_node(core: ClientCore, watch: Watch, now: float) -> Link | Compacted 
     """
     links = core.links
     usable = [link for link in links.ready() if link.watch_endpoint is not None]
-    for link in sorted(usable, key=lambda link: now < link.shunned_until):
+    for link in sorted(usable, key=lambda link: now < link.avoided_until):
         if link.endpoint not in watch.failed and link.endpoint not in watch.refused:
             return link
     if not usable and links.leader() is None and links.search.due_at is None:
@@ -30,15 +30,15 @@ def choose_node(core: ClientCore, watch: Watch, now: float) -> Link | Compacted 
         links.open_all(now)
     elif links.search.due_at is None:
         # There is a leader, but when it was last probed it may not have been a member yet.
-        links.ask_around(now, ASK_AGAIN_SECONDS)
-    if now - watch.placeless_since < OTHERS_SECONDS and not all(
+        links.probe_others(now, ASK_AGAIN_SECONDS)
+    if now - watch.unassigned_since < OTHERS_SECONDS and not all(
         link.state is LinkState.READY or link.connection.refused for link in links.all
     ):
         return None
     if watch.refused:
         return _reason(list(watch.refused.values()))
     watch.failed.clear()
-    watch.placeless_since = now
+    watch.unassigned_since = now
     return usable[0] if usable else None
 
 

@@ -11,15 +11,15 @@ from kvstore.client.engine.watching.watch import (
     MAX_BATCHES,
     MAX_WATCH_BYTES,
     PAGE_SECONDS,
-    Phase,
     Watch,
+    WatchPhase,
     size_bytes_of,
 )
 from kvstore.client.results import History, WatchBatch
 from kvstore.protocol.watch import StreamHeader
 
 
-class Queues:
+class WatchQueues:
     """Fills the queues of one client's watches, and tracks which of them have a batch."""
 
     def __init__(self, counters: Counter[str], on_fed: Callable[[], None]) -> None:
@@ -91,7 +91,7 @@ class Queues:
     def fill(self, watch: Watch) -> None:
         """Marks a watch as full: its stream is ignored until the consumer has taken most of the queue."""
         self._counters["watch_overflows"] += 1
-        watch.phase = Phase.FULL
+        watch.phase = WatchPhase.FULL
         watch.buffer.clear()
         watch.buffered_bytes = 0
 

@@ -7,7 +7,7 @@ returns verdicts, on which `manager.py` acts.
 from enum import Enum
 from typing import Final
 
-from kvstore.client.engine.routing.pool import Links
+from kvstore.client.engine.routing.pool import LinkPool
 from kvstore.client.engine.timeouts import BUSY_SECONDS, DEAD_SECONDS
 from kvstore.client.engine.watching.node_choice import ASK_AGAIN_SECONDS
 from kvstore.client.engine.watching.watch import STALL_SECONDS, Stream, Subscriber
@@ -15,7 +15,7 @@ from kvstore.protocol import WATCH_SILENCE_SECONDS
 
 TICK_SECONDS: Final = 0.25  # between two checks of all streams
 AWAKE_SECONDS: Final = 0.15  # after a stall, a heartbeat may come this long after the answer to a probe
-DOUBT_EARLY_SECONDS: Final = 0.5  # the client probes its nodes this long before a stream counts as silent
+PROBE_EARLY_SECONDS: Final = 0.5  # the client probes its nodes this long before a stream counts as silent
 # Round trips from a new connection to the first message of a stream, without encryption and with it. Each
 # number includes one to spare.
 FIRST_MESSAGE_TRIPS: Final = 4, 7
@@ -34,7 +34,7 @@ class StreamVerdict(Enum):
 class StreamHealth:
     """Owned by the watches of a client."""
 
-    def __init__(self, links: Links, *, has_keys: bool) -> None:
+    def __init__(self, links: LinkPool, *, has_keys: bool) -> None:
         self._links = links
         self._has_keys = has_keys  # with a key file, the user may lack the right to watch a range
         self.is_excused = False  # the present check came late, so it blames no node for silence
@@ -54,7 +54,7 @@ class StreamHealth:
         if subscriber.behind_seconds(known_revision, now) <= DEAD_SECONDS or self.is_excused:
             return False
         return subscriber.link is not self._links.leader() and any(
-            other.node != subscriber.link.node and other.watch_endpoint and now >= other.shunned_until
+            other.node != subscriber.link.node and other.watch_endpoint and now >= other.avoided_until
             for other in self._links.ready()
         )
 
@@ -63,7 +63,7 @@ class StreamHealth:
         streams = subscriber.streams.values()
         if not self.is_excused and any(each.is_live for each in streams):
             subscriber.note_silence(now)
-        long_ago = now - subscriber.silence_seconds() + DOUBT_EARLY_SECONDS
+        long_ago = now - subscriber.silence_seconds() + PROBE_EARLY_SECONDS
         return [each for each in streams if each.heard_at < long_ago or not each.is_live]
 
     def judge(self, subscriber: Subscriber, stream: Stream, now: float) -> tuple[StreamVerdict, float]:
@@ -95,7 +95,7 @@ class StreamHealth:
         If all nodes are slow, a move would only add a handshake to their work.
         """
         trips = FIRST_MESSAGE_TRIPS[self._has_keys and not stream.is_live]
-        asked_since = now - overdue_seconds - DOUBT_EARLY_SECONDS - ASK_AGAIN_SECONDS
+        asked_since = now - overdue_seconds - PROBE_EARLY_SECONDS - ASK_AGAIN_SECONDS
         links = list(self._links.ready())
         if stream.is_live and subscriber.silence_seconds() == STALL_SECONDS:
             asked_since = subscriber.heard_at + STALL_SECONDS  # an earlier answer may predate this stall

@@ -12,14 +12,14 @@ from typing import Final, Protocol
 from kvstore.base.codes import ID_TOPIC_BYTES, ID_TOPIC_PREFIX, PULSE_TOPIC_BYTES, PULSE_TOPIC_PREFIX
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.routing.link import Link, LinkState
-from kvstore.client.engine.routing.pool import Links
+from kvstore.client.engine.routing.pool import LinkPool
 from kvstore.client.engine.watching.watch import Subscriber
 from kvstore.protocol import CLUSTER_TOPIC, WATCH_SILENCE_SECONDS, MalformedFrame, channels
 from kvstore.protocol.clients import name_topic
 
 # How long to wait for the watch port if the client port was reachable at its advertised address. A silent
 # watch port is then probably only busy.
-PATIENT_SECONDS: Final = 1.0
+BUSY_PORT_SECONDS: Final = 1.0
 # How long an idle connection stays open for the next watch. Closing one is costly, since libzmq then walks
 # all topics of the node.
 LINGER_SECONDS: Final = 10.0
@@ -52,7 +52,7 @@ class Subscribers:
     elsewhere.
     """
 
-    def __init__(self, links: Links, wire: SubscriberWire, *, lingers: bool) -> None:
+    def __init__(self, links: LinkPool, wire: SubscriberWire, *, lingers: bool) -> None:
         self._links = links
         self._wire = wire
         self._lingers = lingers
@@ -225,10 +225,10 @@ class Subscribers:
         link = subscriber.link
         if link.watch_id == subscriber.watch_id:
             link.connection.give_up_watch_port(now)
-            self._links.relayed.is_confined = True
+            self._links.relayed.needs_relay = True
         return subscriber
 
-    def tend(self, now: float) -> list[Subscriber]:
+    def tick(self, now: float) -> list[Subscriber]:
         """Gives up silent watch ports, and retries others.
 
         Returns the subscribers whose watches must move.
@@ -246,7 +246,7 @@ class Subscribers:
                     self.close(subscriber)
             elif link.state is LinkState.READY and link.watch_id != subscriber.watch_id:
                 leaving.append(subscriber)  # the link now reaches another node, whose history does not match
-            elif subscriber.id_topic and now - subscriber.opened_at >= self._patience_seconds(link, now):
+            elif subscriber.id_topic and now - subscriber.opened_at >= self._port_timeout_seconds(link, now):
                 self.give_up(subscriber, now)
                 leaving.append(subscriber)
         return leaving
@@ -258,7 +258,7 @@ class Subscribers:
             for each in self._by_connection.values()
             if each.connection in each.link.connection.channels
             and now - max(each.link.health.heard_at, each.opened_at) > WATCH_SILENCE_SECONDS
-            and now >= each.link.connection.spared_until
+            and now >= each.link.connection.kept_until
             and self._links.relayed.may_redial(each.link)
         ]
 
@@ -275,12 +275,12 @@ class Subscribers:
             and self._links.relayed.may_redial(link)
         )
 
-    def _patience_seconds(self, link: Link, now: float) -> float:
-        is_likely = link.is_advertised and not self._links.relayed.is_confined
+    def _port_timeout_seconds(self, link: Link, now: float) -> float:
+        is_likely = link.is_advertised and not self._links.relayed.needs_relay
         extra_seconds = (
-            timeouts.CROWD_FACTOR * link.connection.delay_seconds(now) + self._links.extra_wait.for_all()
+            timeouts.CROWD_FACTOR * link.connection.delay_seconds(now) + self._links.margin.for_all()
         )
-        return (PATIENT_SECONDS if is_likely else timeouts.DIRECT_SECONDS) + extra_seconds
+        return (BUSY_PORT_SECONDS if is_likely else timeouts.DIRECT_SECONDS) + extra_seconds
 
     def _try_port(self, channel: Subscriber, now: float) -> None:
         outer = channel.link.connection

@@ -42,8 +42,8 @@ _ROLE_AFTER: Final = {  # the events that change the members
 }
 
 
-class Phase(Enum):
-    PLACELESS = "placeless"  # on no node
+class WatchPhase(Enum):
+    UNASSIGNED = "unassigned"  # on no node
     SUBSCRIBING = "subscribing"  # waits for the first message of the stream
     HISTORY = "history"  # waits for a page of history, and keeps the messages of the stream meanwhile
     STREAMING = "streaming"
@@ -76,7 +76,7 @@ class Watch:
         self.part: Part | None = None  # of the store, if its consumer knows no other keys
         self.topic = watch.stream_topic(key, range_end, is_full=previous, is_tree=self.is_tree)
         self._unwanted = None if puts and deletes else EVENT_DELETE if puts else EVENT_PUT
-        self.phase = Phase.PLACELESS
+        self.phase = WatchPhase.UNASSIGNED
         self.is_established = False  # the first page of history came: from here on nothing is missed
         self.is_continuation = False  # of an established watch, and so it is not refused for lack of room
         self.error: Exception | None = None  # why it ENDED; None if it was cancelled
@@ -102,7 +102,7 @@ class Watch:
         # have no room for another stream.
         self.refused: dict[str, errors.Compacted | errors.Overloaded] = {}
         self.leaderless_since: dict[str, float] = {}  # by endpoint: when the node first knew no leader
-        self.placeless_since = 0.0  # when it last began to look for a node
+        self.unassigned_since = 0.0  # when it last began to look for a node
         self.polled_at = 0.0  # while POLLING: when its last page came; infinite while one is on its way
 
     @property
@@ -129,14 +129,14 @@ class Watch:
         self.queued_bytes = sum(map(size_bytes_of, self.queue))
         self.subscriber, self.buffer, self.buffered_bytes = None, [], 0
         self.attempt += 1
-        self.phase, self.placeless_since = Phase.FULL if self.has_enough else Phase.PLACELESS, now
+        self.phase, self.unassigned_since = WatchPhase.FULL if self.has_enough else WatchPhase.UNASSIGNED, now
 
     def lengthen_page_deadline(self) -> None:
         self.page_seconds = min(2 * self.page_seconds, MAX_PAGE_SECONDS)
 
     def take_all(self, most_bytes: int) -> list[WatchBatch]:
         """Empties the queue, unless it is larger, or Watches.take() would have more to do than that."""
-        if self.queued_bytes > most_bytes or self.phase is Phase.FULL or self.part is not None:
+        if self.queued_bytes > most_bytes or self.phase is WatchPhase.FULL or self.part is not None:
             return []
         batches = list(self.queue)
         self.queue.clear()
@@ -390,4 +390,4 @@ class BaseWatch(OfOneProcess):
             )
 
     def _is_running_here(self) -> bool:
-        return self._process_id == os.getpid() and self._watch.phase is not Phase.ENDED
+        return self._process_id == os.getpid() and self._watch.phase is not WatchPhase.ENDED

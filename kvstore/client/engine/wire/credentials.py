@@ -40,7 +40,7 @@ def encrypt(socket: zmq.Socket[Any], keys: ClientKeys, cluster_key: bytes) -> No
     socket.setsockopt(zmq.CURVE_SECRETKEY, keys.pair.secret)
 
 
-class Refusal(NamedTuple):
+class KeyRefusal(NamedTuple):
     """Why a node rejects this client. Unless `is_certain`, the failure may have had another cause."""
 
     reason: str
@@ -116,26 +116,26 @@ class KeyRing:
         self._chosen.clear()
         return True
 
-    def refusal(self, event: int, detail: int) -> Refusal | None:
+    def refusal(self, event: int, detail: int) -> KeyRefusal | None:
         """Returns why a handshake failed, or None if keys were not the reason."""
         if event == _UNLIKE and detail == _OTHER_MECHANISM:
             return self.refusal_by(NO_KEYS if self._keys is not None else WITH_KEYS)
         if event == _DENIED and detail == _UNKNOWN_KEY and self._keys is not None:
-            return Refusal(
+            return KeyRefusal(
                 f"{self._name} is unknown there. It was removed, or not added yet", is_certain=True
             )
         return None
 
-    def refusal_by(self, mechanism: str) -> Refusal | None:
+    def refusal_by(self, mechanism: str) -> KeyRefusal | None:
         """Returns why a node with this mechanism hung up, or None if keys were not the reason."""
         if self._keys is None and mechanism == WITH_KEYS:
-            return Refusal(f"it has no key. Name its key file in {KEYS_VARIABLE}", is_certain=True)
+            return KeyRefusal(f"it has no key. Name its key file in {KEYS_VARIABLE}", is_certain=True)
         if self._keys is not None and mechanism == NO_KEYS:
             reason = "it has a key, and the nodes have none. Connect without, or start them with --keys"
-            return Refusal(reason, is_certain=True)
+            return KeyRefusal(reason, is_certain=True)
         if self._keys is not None and mechanism == WITH_KEYS:
             reason = "is for another cluster, or from before this one changed its key"
-            return Refusal(f"{self._name} {reason}", is_certain=False)
+            return KeyRefusal(f"{self._name} {reason}", is_certain=False)
         return None
 
     @property

@@ -6,6 +6,6 @@ May know: the garbage collector. It calls the finalizers of a cycle in any order
 from weakref import finalize
 
 
-def outlive(owner: object, *parts: object) -> None:
+def keep_for_finalizers(owner: object, *parts: object) -> None:
     """Keeps the parts out of the collection that finds their owner. They must not refer to it."""
     finalize(owner, lambda *_: None, *parts).atexit = False

@@ -11,13 +11,13 @@ from typing import Final
 
 import zmq
 
-from kvstore.client.engine.wire.finalizers import outlive
+from kvstore.client.engine.wire.finalizers import keep_for_finalizers
 lazy from actors.host_lookup import NamedEndpoint, Names, await_address
 
 _WITHOUT_NAME: Final = re.compile(r"ipc:|tcp://(\[|[0-9.]+:)")
 
 
-class NamedHosts:
+class HostResolver:
     """The connections to named hosts that are not established yet. Owned by Connections."""
 
     def __init__(self, on_descriptor: Callable[[int, bool], None]) -> None:
@@ -38,7 +38,7 @@ class NamedHosts:
         if named.numeric:
             connect(socket, named.numeric)
 
-    def foresee(self, endpoint: str) -> None:
+    def prefetch_address(self, endpoint: str) -> None:
         """Looks up a host for a later connection. If the name cannot be resolved then, this address is
         used."""
         if not _WITHOUT_NAME.match(endpoint):
@@ -50,7 +50,7 @@ class NamedHosts:
         if named.host:
             if self._names is None:
                 self._names = Names()
-                outlive(self, self._names)
+                keep_for_finalizers(self, self._names)
                 self.descriptor = self._names.descriptor
                 self._on_descriptor(self.descriptor, True)
             self._names.begin(named)
@@ -103,7 +103,7 @@ class NamedHosts:
 def numeric_endpoint(endpoint: str, timeout_seconds: float) -> str:
     """Returns the endpoint with an address in place of the host's name, or "" if none is found in time.
 
-    Waits for that, unlike NamedHosts.
+    Waits for that, unlike HostResolver.
     """
     if _WITHOUT_NAME.match(endpoint):
         return endpoint

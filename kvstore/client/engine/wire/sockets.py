@@ -21,9 +21,9 @@ import zmq
 
 from actors.libzmq_start_check import check_start
 from kvstore.client.engine.timeouts import HANDSHAKE_SECONDS
-from kvstore.client.engine.wire.credentials import HANDSHAKE_FAILED, HUNG_UP, KeyRing, Refusal
-from kvstore.client.engine.wire.resolver import NamedHosts
-from kvstore.client.engine.wire.zmtp_greeting import Greeting
+from kvstore.client.engine.wire.credentials import HANDSHAKE_FAILED, HUNG_UP, KeyRefusal, KeyRing
+from kvstore.client.engine.wire.resolver import HostResolver
+from kvstore.client.engine.wire.zmtp_greeting import ZmtpGreeting
 from kvstore.system.this_system import has_ended
 lazy from kvstore.system.key_files import ClientKeys
 
@@ -81,7 +81,7 @@ _OPTIONS: Final = {
 _STARTED: Final[WeakSet[zmq.Context[Any]]] = WeakSet()  # contexts that had room for their first socket
 
 
-class Sink(Protocol):
+class WireListener(Protocol):
     """Receives the reports of the sockets. The engine implements it."""
 
     def on_connected(self, connection: int) -> None: ...
@@ -90,7 +90,7 @@ class Sink(Protocol):
 
     def on_lost(self, connection: int) -> None: ...
 
-    def on_key_refused(self, connection: int, refusal: Refusal) -> None:
+    def on_key_refused(self, connection: int, refusal: KeyRefusal) -> None:
         """A node runs, but rejects the keys of this client. The connection is of no use."""
         ...
 
@@ -120,7 +120,7 @@ class PrivateWire(Protocol):
     def close(self, connection: int) -> None: ...
 
 
-class _Connection:
+class _MonitoredSocket:
     """One socket with its monitor. Owned by Connections."""
 
     __slots__ = (
@@ -151,7 +151,7 @@ class _Connection:
         endpoint: str,
         keys: ClientKeys | None,
         socket: zmq.Socket[bytes],
-        sink: Sink,
+        listener: WireListener,
         *,
         is_subscriber: bool,
     ) -> None:
@@ -175,7 +175,7 @@ class _Connection:
         self.is_subscriber = is_subscriber
         self.link = -1  # the descriptor of a watch's connection, which belongs to libzmq; -1 if there is none
         self.receive: Callable[[int], Any] = socket.recv_multipart if is_subscriber else socket.recv
-        self.report: Callable[[int, Any], None] = sink.on_message if is_subscriber else sink.on_frame
+        self.report: Callable[[int, Any], None] = listener.on_message if is_subscriber else listener.on_frame
         self.monitor: zmq.Socket[bytes] = socket.get_monitor_socket(
             _REFUSED | _LOST | _CONNECTED | HANDSHAKE_FAILED | (_OPENED if is_subscriber else 0)
         )
@@ -197,38 +197,38 @@ def _end_reports(socket: zmq.Socket[bytes], process_id: int) -> None:
         socket.disable_monitor()
 
 
-class Connections:
+class ZmqWire:
     """The sockets of one client."""
 
-    def __init__(self, sink: Sink, keys: ClientKeys | None = None) -> None:
-        self._sink = sink
+    def __init__(self, listener: WireListener, keys: ClientKeys | None = None) -> None:
+        self._listener = listener
         self._keys = KeyRing(keys)
         self._context: zmq.Context[Any] = zmq.Context.instance()
         # A connection takes three sockets, with its monitor. The limit can only be set before the first
         # socket. On Windows, libzmq refuses one as high as ours.
         self._context.set(zmq.MAX_SOCKETS, min(MAX_SOCKETS, int(self._context.get(zmq.SOCKET_LIMIT))))
-        self._connections: dict[int, _Connection] = {}
-        self._unclosed: set[_Connection] = set()  # also those that are half opened or half closed
-        self._by_socket: dict[int, _Connection] = {}  # by descriptor
+        self._connections: dict[int, _MonitoredSocket] = {}
+        self._unclosed: set[_MonitoredSocket] = set()  # also those that are half opened or half closed
+        self._by_socket: dict[int, _MonitoredSocket] = {}  # by descriptor
         self._by_monitor: dict[int, int] = {}  # descriptor to number
-        self._touched: set[_Connection] = set()  # connections whose sockets must be drained
+        self._touched: set[_MonitoredSocket] = set()  # connections whose sockets must be drained
         self._noticed: set[int] = set()  # numbers of connections whose monitors must be drained
         self.reported = 0  # how many events and frames were reported so far
         self._unusable: set[int] = set()  # numbers whose endpoints cannot be connected to, to be reported
         self._missing: dict[int, str] = {}  # numbers without a socket, and why, to be reported
         # By the number of the connection whose node hung up and is asked why.
-        self._greetings: dict[int, Greeting] = {}
+        self._greetings: dict[int, ZmtpGreeting] = {}
         self._retries: dict[int, tuple[float, bytes]] = {}  # by number: when, and the address that refused
         self._greeted_at: dict[str, float] = {}  # by endpoint
         # Called for each new descriptor to wait for (True), and for each one that is closed (False).
         self.on_descriptor: Callable[[int, bool], None] = _ignore
         # Tells whether sockets must stay open for now. Whoever says so has to call finish_closing() later.
         self.defers_closing: Callable[[], bool] = lambda: False
-        self._closing: list[_Connection] = []  # closed connections whose sockets are still open
+        self._closing: list[_MonitoredSocket] = []  # closed connections whose sockets are still open
         self.private: PrivateWire | None = None
         self.linger_seconds = 0.0  # a closed connection may still send for this long
-        self._named_hosts = NamedHosts(lambda *change: self.on_descriptor(*change))
-        self.why_unknown = self._named_hosts.why_unknown
+        self._resolver = HostResolver(lambda *change: self.on_descriptor(*change))
+        self.why_unknown = self._resolver.why_unknown
 
     # -- the wire, as the core and the watches see it ----------------------------------------------------
 
@@ -239,8 +239,8 @@ class Connections:
     def open_subscriber(self, connection: int, endpoint: str) -> None:
         self._open(connection, endpoint, zmq.SUB)
 
-    def foresee(self, endpoint: str) -> None:
-        self._named_hosts.foresee(endpoint)
+    def prefetch_address(self, endpoint: str) -> None:
+        self._resolver.prefetch_address(endpoint)
 
     def _open(self, number: int, endpoint: str, kind: int, attempt: int = 1) -> None:
         opened = self._make(number, endpoint, kind)
@@ -254,7 +254,7 @@ class Connections:
         self.on_descriptor(opened.descriptor, True)
         self.on_descriptor(opened.monitor_descriptor, True)
         try:
-            self._named_hosts.connect(number, opened.socket, endpoint)
+            self._resolver.connect(number, opened.socket, endpoint)
         except OSError as error:
             self._missing[number] = error.strerror or str(error)
         except zmq.ZMQError:
@@ -263,7 +263,7 @@ class Connections:
         self._touched.add(opened)
         self._noticed.add(number)
 
-    def _make(self, number: int, endpoint: str, kind: int) -> _Connection | None:
+    def _make(self, number: int, endpoint: str, kind: int) -> _MonitoredSocket | None:
         """Returns None if this process has no descriptor or socket left. drain() reports that later, because
         the caller is in the middle of something."""
         socket: zmq.Socket[bytes] | None = None
@@ -273,7 +273,9 @@ class Connections:
                 _STARTED.add(self._context)
             socket = self._context.socket(kind)
             keys = self._keys.prepare(socket, endpoint)
-            return _Connection(number, endpoint, keys, socket, self._sink, is_subscriber=kind == zmq.SUB)
+            return _MonitoredSocket(
+                number, endpoint, keys, socket, self._listener, is_subscriber=kind == zmq.SUB
+            )
         except (zmq.ZMQError, OSError) as error:
             if socket is not None:
                 socket.close(0)
@@ -294,7 +296,7 @@ class Connections:
             return
         self._touched.discard(closed)
         self._noticed.discard(connection)
-        self._named_hosts.end(connection)
+        self._resolver.end(connection)
         del self._by_socket[closed.descriptor]
         del self._by_monitor[closed.monitor_descriptor]
         self.on_descriptor(closed.descriptor, False)
@@ -302,7 +304,7 @@ class Connections:
         closed.end_reports()
         self._close_sockets(closed)
 
-    def _close_sockets(self, closed: _Connection) -> None:
+    def _close_sockets(self, closed: _MonitoredSocket) -> None:
         closed.is_closed = True
         self._closing.append(closed)
         if not self.defers_closing():
@@ -321,7 +323,7 @@ class Connections:
         if found is None:
             private = self.private
             return private is not None and connection in private.streams and private.send(connection, frame)
-        if connection in self._named_hosts or found.awaits_handshake:
+        if connection in self._resolver or found.awaits_handshake:
             return False  # if the host turned out to have another address or key, the frame would be lost
         try:
             found.send(frame, _DONTWAIT)
@@ -361,20 +363,20 @@ class Connections:
             return not found.is_subscriber and self._receive(found)
         if descriptor in self._by_monitor:
             self._noticed.add(self._by_monitor[descriptor])
-        elif descriptor == self._named_hosts.descriptor:
-            self._unusable.update(self._named_hosts.take_answers())
+        elif descriptor == self._resolver.descriptor:
+            self._unusable.update(self._resolver.take_answers())
         return False
 
     def touch_all(self) -> None:
         """Makes drain() check all sockets, even if no descriptor signalled an arrival."""
         self._touched.update(self._connections.values())
         self._noticed.update(self._connections)
-        self._unusable.update(self._named_hosts.take_answers())
+        self._unusable.update(self._resolver.take_answers())
 
     def drain(self) -> None:
         """Reports what arrived at the touched sockets. A socket that still has more stays touched."""
-        if self._named_hosts.descriptor >= 0:  # otherwise no name was ever looked up
-            self._named_hosts.seek()
+        if self._resolver.descriptor >= 0:  # otherwise no name was ever looked up
+            self._resolver.seek()
         if self._greetings:
             self._take_greetings()
         if self._noticed or self._missing or self._unusable:
@@ -414,19 +416,19 @@ class Connections:
         missing, self._missing = self._missing, {}
         for number, reason in missing.items():
             self.reported += 1
-            self._sink.on_unusable(number, reason)
+            self._listener.on_unusable(number, reason)
         unusable, self._unusable = self._unusable, set()
         for number in unusable:
             if number in self._connections:
                 self.reported += 1
-                self._sink.on_refused(number)
+                self._listener.on_refused(number)
         noticed, self._noticed = self._noticed, set()
         for number in noticed:
             found = self._connections.get(number)
             if found is not None:
                 self._drain_events(found)
 
-    def _drain_events(self, found: _Connection) -> None:
+    def _drain_events(self, found: _MonitoredSocket) -> None:
         monitor = found.monitor
         while not found.is_closed and has_input(monitor):
             report, address = monitor.recv_multipart(_DONTWAIT)
@@ -437,23 +439,23 @@ class Connections:
             elif event == _CONNECTED:
                 found.awaits_handshake = False
                 self._retries.pop(found.number, None)
-                self._named_hosts.end(found.number)
-                self._sink.on_connected(found.number)
+                self._resolver.end(found.number)
+                self._listener.on_connected(found.number)
             elif event & HANDSHAKE_FAILED:
                 self._on_handshake_failed(found, event, detail)
             elif event & _LOST:
                 if not found.is_subscriber:  # see _drain_messages()
                     self._drain_frames(found)  # what arrived before the end: each answer saves a retry
-                self._sink.on_lost(found.number)
-            elif event == _CLOSED and found.number in self._named_hosts:
+                self._listener.on_lost(found.number)
+            elif event == _CLOSED and found.number in self._resolver:
                 pass  # it moved to another address; for a refusal the other event comes as well
             elif event & _REFUSED:
                 if event != _CLOSED:
                     self._retries[found.number] = time.monotonic() + found.retry_seconds, address
                     found.retry_seconds = min(2 * found.retry_seconds, LONGEST_RETRY_SECONDS)
-                self._sink.on_refused(found.number)
+                self._listener.on_refused(found.number)
 
-    def _on_handshake_failed(self, found: _Connection, event: int, detail: int) -> None:
+    def _on_handshake_failed(self, found: _MonitoredSocket, event: int, detail: int) -> None:
         """Tries another key, or finds out why the node refused. If neither is possible, the next event
         reports that the connection is lost."""
         now = time.monotonic()
@@ -474,13 +476,13 @@ class Connections:
             return
         refusal = self._keys.refusal(event, detail)
         if refusal is not None:
-            self._sink.on_key_refused(found.number, refusal)
+            self._listener.on_key_refused(found.number, refusal)
 
-    def _ask_mechanism(self, found: _Connection) -> None:
+    def _ask_mechanism(self, found: _MonitoredSocket) -> None:
         """Replaces a connection whose node hung up with a Greeting, and reports its end after the answer."""
         address = found.socket.getsockopt_string(zmq.LAST_ENDPOINT)  # without a name
         try:
-            greeting = Greeting(address)
+            greeting = ZmtpGreeting(address)
         except OSError:
             return
         self.close(found.number)
@@ -496,11 +498,11 @@ class Connections:
             self.reported += 1
             refusal = self._keys.refusal_by(mechanism)
             if refusal is None:
-                self._sink.on_lost(number)
+                self._listener.on_lost(number)
             else:
-                self._sink.on_key_refused(number, refusal)
+                self._listener.on_key_refused(number, refusal)
 
-    def _drain_frames(self, found: _Connection) -> None:
+    def _drain_frames(self, found: _MonitoredSocket) -> None:
         """Reports all frames of a socket, up to a limit.
 
         Checking for a frame costs as much as receiving it. A receive that finds nothing costs more.
@@ -512,7 +514,7 @@ class Connections:
             self._receive(found)
         self._touched.add(found)
 
-    def _drain_messages(self, found: _Connection) -> None:
+    def _drain_messages(self, found: _MonitoredSocket) -> None:
         """Reports the messages of a watch, up to a limit, and none after its connection has ended.
 
         While the queue of a watch is full, libzmq holds back what it has read from the connection, and does
@@ -528,14 +530,14 @@ class Connections:
             if count % _MESSAGES_PER_LOOK == 0 and found.has_broken_link():
                 found.link = -1
                 self.reported += 1
-                self._sink.on_lost(found.number)
+                self._listener.on_lost(found.number)
                 return
             if not has_input(socket):
                 return
             self._receive(found)
         self._touched.add(found)
 
-    def _receive(self, found: _Connection) -> bool:
+    def _receive(self, found: _MonitoredSocket) -> bool:
         try:
             received = found.receive(_DONTWAIT)
         except zmq.Again:
@@ -547,12 +549,12 @@ class Connections:
     def close_all(self) -> None:
         for number in [*self._connections, *self._greetings, *(self.private.streams if self.private else ())]:
             self.close(number)
-        self._named_hosts.close()
+        self._resolver.close()
 
-    def replacement(self) -> Connections:
+    def replacement(self) -> ZmqWire:
         """Closes all sockets, whatever an exception has left of the tables here, and returns an object
         without any. Whoever waits for the descriptors must have forgotten them."""
-        fresh = Connections(self._sink)
+        fresh = ZmqWire(self._listener)
         fresh._keys, fresh.on_descriptor = self._keys, self.on_descriptor
         fresh.defers_closing = self.defers_closing
         for each in self._unclosed:
@@ -562,7 +564,7 @@ class Connections:
             fresh._close_sockets(each)
         for greeting in self._greetings.values():
             greeting.close()
-        self._named_hosts.close()
+        self._resolver.close()
         return fresh
 
 

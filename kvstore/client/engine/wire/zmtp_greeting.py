@@ -22,7 +22,7 @@ _BEGINNING: Final = b"\xff" + bytes(8) + b"\x7f\x03"
 _MECHANISM: Final = slice(12, 32)  # in the greeting
 
 
-class Greeting:
+class ZmtpGreeting:
     """One connection to a node, which ends when the node has sent its mechanism. Nothing here waits."""
 
     def __init__(self, address: str) -> None:

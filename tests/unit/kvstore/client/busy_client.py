@@ -13,7 +13,7 @@ from collections import Counter
 import zmq
 
 from kvstore.client.engine.wire import sockets
-from kvstore.client.engine.wire.sockets import Connections
+from kvstore.client.engine.wire.sockets import ZmqWire
 from tests.harness.systems import allow_all_files, forbid_core_files
 from tests.unit.actors.by_hand import PING, FarEnd, message
 from tests.unit.actors.world import DEADLINE_SECONDS
@@ -27,7 +27,7 @@ class Heard:
     """What the sockets report, by connection."""
 
     def __init__(self) -> None:
-        self.connections = Connections(self)
+        self.connections = ZmqWire(self)
         self.messages: Counter[int] = Counter()
         self.lost: set[int] = set()
 
@@ -56,7 +56,7 @@ class Heard:
         self.messages[connection] += 1
 
 
-def open_connection(connections: Connections, number: int, node: socket.socket) -> FarEnd:
+def open_connection(connections: ZmqWire, number: int, node: socket.socket) -> FarEnd:
     """A watch if the number is even, else a client's connection."""
     is_watch = number % 2 == 0
     endpoint = f"tcp://127.0.0.1:{node.getsockname()[1]}"
@@ -68,7 +68,7 @@ def open_connection(connections: Connections, number: int, node: socket.socket) 
     return FarEnd(node.accept()[0], b"XPUB" if is_watch else b"ROUTER")
 
 
-def connect(connections: Connections, number: int) -> FarEnd:
+def connect(connections: ZmqWire, number: int) -> FarEnd:
     """To a node of its own, which takes no other connection."""
     with socket.create_server(("127.0.0.1", 0)) as node:
         return open_connection(connections, number, node)

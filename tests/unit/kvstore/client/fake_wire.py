@@ -47,7 +47,7 @@ class FakeWire:
         del self.endpoints[connection]
         self.topics.pop(connection, None)
 
-    def foresee(self, endpoint: str) -> None:
+    def prefetch_address(self, endpoint: str) -> None:
         pass
 
     def send(self, connection: int, frame: bytes) -> bool:

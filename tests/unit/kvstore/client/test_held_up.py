@@ -22,13 +22,13 @@ def test_a_deadline_is_kept_though_something_arrives_at_each_look(monkeypatch: p
 
 
 def keep_a_deadline(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
-    drain = engine.connections.drain
+    drain = engine.wire.drain
 
     def drain_a_stream() -> None:
         drain()
-        engine.connections.reported += 1
+        engine.wire.reported += 1
 
-    monkeypatch.setattr(engine.connections, "drain", drain_a_stream)
+    monkeypatch.setattr(engine.wire, "drain", drain_a_stream)
     ended: list[object] = []
     now = time.monotonic()
     call = status_call()

@@ -170,8 +170,8 @@ def test_mending_is_interrupted_at_each_line(cluster, client):
     with client.watch("/later/", prefix=True) as watch:
         for number in interrupter.rounds():
             with client._lock, interrupter:
-                client._engine.mend()
-                assert not client._engine._is_torn
+                client._engine.recover()
+                assert not client._engine._is_recovering
             revision = client.put(f"/later/{number}", "").revision
             assert watch.next(WAIT_SECONDS).revision == revision
     check_once_and_in_order(client, number + 1)

@@ -17,7 +17,7 @@ from kvstore.base.default_endpoints import KEYS_VARIABLE, VARIABLE
 from kvstore.client import AsyncClient, Client, KeyRefused, Unreachable
 from kvstore.client.engine.routing import state_tracker
 from kvstore.client.engine.wire import sockets
-from kvstore.client.engine.wire.zmtp_greeting import WITH_KEYS, Greeting
+from kvstore.client.engine.wire.zmtp_greeting import WITH_KEYS, ZmtpGreeting
 from kvstore.loadgen.generator import LoadSettings, run_load
 from kvstore.loadgen.status import node_status
 from kvstore.system.key_files import new_pair, write_client_keys
@@ -223,7 +223,7 @@ def test_a_status_of_all_says_if_keys_are_why_nobody_answers(cluster: FakeCluste
 def test_a_distant_node_is_heard_out_when_it_is_asked_whether_it_wants_keys(cluster: FakeCluster) -> None:
     with (
         Proxy(cluster.endpoints[0], delay_seconds=0.25) as way,
-        closing(Greeting(way.endpoint)) as greeting,
+        closing(ZmtpGreeting(way.endpoint)) as greeting,
     ):
         while (mechanism := greeting.take_mechanism()) is None:  # it gives up by itself
             time.sleep(0.01)

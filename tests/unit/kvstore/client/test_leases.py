@@ -11,7 +11,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client
 from kvstore.client.engine.calls.batching import frame_timeout_milliseconds
-from kvstore.client.engine.leasing.keepalive import Held, LeaseRenewal
+from kvstore.client.engine.leasing.keepalive import HeldLease, LeaseRenewal
 from kvstore.client.ops import leases as lease_calls
 from kvstore.client.ops.leases import keep_alive_call
 from kvstore.client.results import (
@@ -50,8 +50,8 @@ def keepalives(cluster: FakeCluster) -> list[list[int]]:
 # ---------------------------------------------------------------- renewal
 
 
-def hold(kept: LeaseRenewal, lease: int, ttl_seconds: int, asked_at: float) -> Held:
-    held = Held(lease, ttl_seconds, asked_at, lambda: None)
+def hold(kept: LeaseRenewal, lease: int, ttl_seconds: int, asked_at: float) -> HeldLease:
+    held = HeldLease(lease, ttl_seconds, asked_at, lambda: None)
     kept.hold(held)
     return held
 

@@ -11,7 +11,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio.watch import _call
-from kvstore.client.engine.leasing.keepalive import Held
+from kvstore.client.engine.leasing.keepalive import HeldLease
 from kvstore.recipes.background_steps import CallBack
 from kvstore.recipes.schedules.function import Call
 from kvstore.system.lease_clock import lease_now
@@ -83,7 +83,7 @@ def test_no_interrupt_leaves_the_keeper_locked():
             raise KeyboardInterrupt
 
     with FakeCluster(1) as cluster, Client(cluster.endpoints) as client, client.lease(600):
-        keeper, held = client._keeper(), Held(7, 600, lease_now(), print)
+        keeper, held = client._keeper(), HeldLease(7, 600, lease_now(), print)
         for place in range(20):
             with suppress(KeyboardInterrupt):
                 sys.setprofile(partial(interrupt, count(-place)))

@@ -102,7 +102,7 @@ def test_a_watch_catches_up_when_there_is_room(free):
         free[0] = 20
         stream, events = proxy.converse("Watch/Watch"), []
         stream.ask(WatchRequest(create_request=WatchCreateRequest(**ALL, start_revision=1)))
-        while not proxy.proxy.client.lowlevel.watches._requests.put_off:
+        while not proxy.proxy.client.lowlevel.watches._requests.deferred:
             await turns()
         proxy.proxy.contact._find_stalled()
         assert not proxy.proxy.contact._standing, "its stream would end as if there were no leader"

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from kvstore.client import AsyncClient, Client, NotHeld
-from kvstore.client.engine.leasing.revocations import GivenUp
+from kvstore.client.engine.leasing.revocations import RevocationQueue
 from kvstore.client.errors import KeyRefused
 from kvstore.client.ops.leases import grant_call
 from kvstore.errors import AssentError, LeaseNotFound, OutcomeUnknown
@@ -192,7 +192,7 @@ def test_a_registration_that_ends_in_an_outage_is_removed_after_it(either, clust
 
 
 def test_a_revocation_that_may_have_overtaken_its_grant_is_repeated():
-    given_up, grant, missing = GivenUp(), grant_call(10, 7), LeaseNotFound("")
+    given_up, grant, missing = RevocationQueue(), grant_call(10, 7), LeaseNotFound("")
     given_up.add(7, grant)
     assert given_up.batch() == [7]
     grant.done = True
@@ -202,7 +202,7 @@ def test_a_revocation_that_may_have_overtaken_its_grant_is_repeated():
 
 @pytest.mark.parametrize(("error", "left"), [(OutcomeUnknown(""), [7]), (KeyRefused((), ""), [])])
 def test_only_an_error_that_passes_is_followed_by_another_attempt(error: AssentError, left):
-    given_up = GivenUp()
+    given_up = RevocationQueue()
     given_up.add(7, None)
     given_up.settle(7, error)
     assert given_up.batch() == left

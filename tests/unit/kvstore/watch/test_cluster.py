@@ -9,7 +9,7 @@ from functools import partial
 from actors import MemorySubscriber
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, ClusterEvent
-from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase
+from kvstore.client.engine.watching.manager import MAX_BATCHES, WatchPhase
 from kvstore.client.engine.watching.watch import ClusterWatch
 from kvstore.protocol import watch as watch_frames
 from kvstore.watch.hub import WatchHub
@@ -27,7 +27,7 @@ def watching(desk: WatchDesk) -> ClusterWatch:
     watch = ClusterWatch()
     desk.watches.start(watch, desk.now)
     desk.run(0.3)
-    assert watch.is_established and watch.phase is Phase.STREAMING
+    assert watch.is_established and watch.phase is WatchPhase.STREAMING
     return watch
 
 
@@ -258,7 +258,7 @@ def test_a_watch_of_the_cluster_that_is_cancelled_leaves_nothing_behind() -> Non
     watch = watching(desk)
     desk.watches.cancel(watch)
     desk.run(0.1)
-    assert desk.wire.topics == {} and watch.phase is Phase.ENDED
+    assert desk.wire.topics == {} and watch.phase is WatchPhase.ENDED
 
 
 def test_garbage_on_the_cluster_topic_is_counted() -> None:

@@ -7,7 +7,7 @@ import msgpack
 import pytest
 
 from kvstore import errors, protocol
-from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase
+from kvstore.client.engine.watching.manager import MAX_BATCHES, WatchPhase
 from kvstore.protocol import prefix_range
 from kvstore.protocol import watch as watch_frames
 from tests.unit.kvstore.watch.watch_desk import Frame, WatchDesk
@@ -155,7 +155,7 @@ def test_a_watcher_that_was_cut_off_goes_on_from_where_it_was_on_any_node() -> N
     seen = []
     for number in range(MAX_BATCHES + 200):
         desk.store(f"/{number}")
-    assert watch.phase is Phase.FULL
+    assert watch.phase is WatchPhase.FULL
     first = desk.place_of(watch)
     desk.lose_subscriber(desk.subscribers(first)[0])
     desk.mute = {first}

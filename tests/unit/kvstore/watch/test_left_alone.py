@@ -4,7 +4,7 @@ import pytest
 
 from actors.memory_transport import MemoryFrame
 from kvstore import protocol
-from kvstore.client.engine.watching.manager import Phase
+from kvstore.client.engine.watching.manager import WatchPhase
 from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol import Refusal
 from kvstore.protocol import watch as watch_frames
@@ -64,7 +64,7 @@ def test_a_watch_leaves_a_node_that_is_cut_off_and_misses_nothing() -> None:
     desk.machines["a"].watch_hub.role_changed("candidate", 1, None)
     missed = [desk.store(f"/k{number}") for number in range(3)]
     desk.run(ENOUGH_SECONDS + protocol.WATCH_SILENCE_SECONDS + 1.0)
-    assert watch.phase is Phase.STREAMING and desk.place_of(watch) != "a"
+    assert watch.phase is WatchPhase.STREAMING and desk.place_of(watch) != "a"
     assert desk.revisions(watch) == missed
 
 
@@ -75,7 +75,7 @@ def test_a_watch_stays_where_nobody_else_is_and_goes_on_when_there_is_a_leader_a
     watch = desk.established()
     hub.role_changed("follower", 1, None)
     desk.run(20.0)
-    assert watch.phase is not Phase.ENDED
+    assert watch.phase is not WatchPhase.ENDED
     assert desk.core.counters["watch_moves"] < 12, "it asks again each few seconds, not in a loop"
     hub.role_changed("leader", 2, "a")
     revision = desk.store("/k")
@@ -102,7 +102,7 @@ def test_a_client_that_only_watches_hears_of_a_node_that_came_to_the_cluster_sin
     say(desk, a={"member": "removed"})
     desk.mute = {"a"}
     desk.run(2 * protocol.WATCH_SILENCE_SECONDS + 1.0)
-    assert watch.phase is Phase.STREAMING and desk.place_of(watch) == "b"
+    assert watch.phase is WatchPhase.STREAMING and desk.place_of(watch) == "b"
 
 
 def test_a_leader_that_was_no_member_when_it_was_asked_is_asked_again() -> None:
@@ -120,7 +120,7 @@ def test_a_leader_that_was_no_member_when_it_was_asked_is_asked_again() -> None:
     desk.core.failover.on_lost(link.connection.number, desk.now)
     desk.lose_subscriber(subscription)
     desk.run(3.0)
-    assert watch.phase is Phase.STREAMING
+    assert watch.phase is WatchPhase.STREAMING
 
 
 def test_no_watch_stays_with_a_connection_that_has_ended() -> None:
@@ -130,7 +130,7 @@ def test_no_watch_stays_with_a_connection_that_has_ended() -> None:
     [former] = desk.subscribers("a")
     desk.lose_subscriber(former)
     desk.run(1.0)
-    assert [watch.phase for watch in watches] == [Phase.STREAMING, Phase.STREAMING]
+    assert [watch.phase for watch in watches] == [WatchPhase.STREAMING, WatchPhase.STREAMING]
     assert former not in desk.subscribers("a")
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.client.engine.watching import history_requests, stream_health
-from kvstore.client.engine.watching.watch import Phase, Watch
+from kvstore.client.engine.watching.watch import Watch, WatchPhase
 from kvstore.protocol import WATCH_SILENCE_SECONDS
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
 
@@ -12,7 +12,7 @@ from tests.unit.kvstore.watch.watch_desk import WatchDesk
 def many(desk: WatchDesk, count: int) -> list[Watch]:
     begun = [desk.watch(f"/{number}/") for number in range(count)]
     desk.run(0.5)
-    assert {watch.phase for watch in begun} == {Phase.STREAMING}
+    assert {watch.phase for watch in begun} == {WatchPhase.STREAMING}
     return begun
 
 

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import protocol
-from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase, Watch
+from kvstore.client.engine.watching.manager import MAX_BATCHES, Watch, WatchPhase
 from kvstore.client.results import Event
 from kvstore.protocol import PREV_KV, MalformedFrame, prefix_range
 from kvstore.protocol import watch as watch_frames
@@ -231,7 +231,7 @@ def test_progress_of_a_full_watch_comes_when_its_events_have_been_taken() -> Non
     watch = desk.established()
     for number in range(MAX_BATCHES + 10):
         desk.store(f"/{number}")
-    assert watch.phase == Phase.FULL
+    assert watch.phase == WatchPhase.FULL
     desk.watches.request_progress(watch, desk.now)
     seen = []
     for _ in range(3):

@@ -1,7 +1,7 @@
 """Watches beyond the bound of a node: they go elsewhere, or end with a reason, and never fall silent."""
 
 from kvstore import errors
-from kvstore.client.engine.watching.manager import Phase
+from kvstore.client.engine.watching.manager import WatchPhase
 from kvstore.watch.hub import WatchHub
 from tests.unit.kvstore.watch.watch_desk import WatchDesk, replace_watch_hub
 
@@ -22,7 +22,7 @@ def test_a_watch_that_no_node_takes_ends_with_a_reason_and_never_goes_silent() -
     watches = [desk.established(f"/{number}/") for number in range(6)]
     seventh = desk.watch("/7/")
     desk.run(1.0)
-    assert seventh.phase is Phase.ENDED and isinstance(seventh.error, errors.Overloaded)
+    assert seventh.phase is WatchPhase.ENDED and isinstance(seventh.error, errors.Overloaded)
     lost = [watch for watch in watches if desk.place_of(watch) == "a"]
     desk.mute = {"a"}
     desk.run(5.0)

@@ -24,7 +24,7 @@ from kvstore.base.codes import (
     TREE_ONLY,
     WRITES,
 )
-from kvstore.client.engine.watching.manager import Phase, Watch, Watches
+from kvstore.client.engine.watching.manager import Watch, WatchManager, WatchPhase
 from kvstore.client.engine.watching.watch import ClusterWatch, TreeWatch
 from kvstore.protocol import prefix_range
 from kvstore.protocol.key_paths import is_at_or_below, normal_path, tree_range
@@ -231,7 +231,7 @@ class JudgedDesk(WatchDesk):
 
     def __init__(self, *rights: Right) -> None:
         super().__init__()
-        self.watches = Watches(self.core, self.wire, has_keys=True)
+        self.watches = WatchManager(self.core, self.wire, has_keys=True)
         self.change(ADD_USER)
         self.number = 1  # where in the log the user was added
         for right in rights:
@@ -264,9 +264,9 @@ def test_a_watch_that_its_user_may_not_have_says_so_soon() -> None:
     refused = [desk.watch("/app"), desk.watch_tree("/"), desk.watch_tree("/ap"), desk.watch("/b", 1)]
     granted = [desk.watch("/app/"), desk.watch_tree("/app"), desk.watch_tree("/app/x")]
     desk.run(0.7)
-    assert [watch.phase for watch in granted] == [Phase.STREAMING] * len(granted)
+    assert [watch.phase for watch in granted] == [WatchPhase.STREAMING] * len(granted)
     for watch in refused:
-        assert watch.phase is Phase.ENDED and not watch.is_established
+        assert watch.phase is WatchPhase.ENDED and not watch.is_established
         assert isinstance(watch.error, errors.PermissionDenied)
         assert "web may not read" in watch.error.message and "it may read /app" in watch.error.message
     assert desk.core.counters["watch_silences"] == 0
@@ -290,7 +290,7 @@ def test_a_watch_whose_right_is_taken_away_ends_and_no_other_one_misses_anything
         assert isinstance(rest.error, errors.PermissionDenied)
         assert desk.revisions(rest) == first[1:]
     else:
-        assert rest.phase is cluster.phase is Phase.STREAMING
+        assert rest.phase is cluster.phase is WatchPhase.STREAMING
         assert desk.revisions(rest) == [first[1], last[1]]
 
 
@@ -302,7 +302,7 @@ def test_the_first_message_of_a_distant_node_may_take_longer() -> None:
     desk.run(protocol.WATCH_SILENCE_SECONDS + 1.0)
     desk.mute.clear()
     desk.run(1.0)
-    assert watch.phase is Phase.STREAMING
+    assert watch.phase is WatchPhase.STREAMING
     assert desk.core.counters["watch_silences"] == 0
 
 
@@ -313,7 +313,7 @@ def test_a_node_that_has_not_heard_of_a_right_is_asked_again() -> None:
     desk.change(GRANT, *READS_APP)
     watch = desk.watch_tree("/app")
     desk.run(0.8)
-    assert watch.phase is Phase.STREAMING
+    assert watch.phase is WatchPhase.STREAMING
     assert desk.core.counters["watch_silences"] == desk.core.counters["watch_moves"] == 0
     revision = desk.store("/app/1")
     assert desk.revisions(watch) == [revision]
@@ -328,7 +328,7 @@ def asked(desk: WatchDesk) -> int:
     before = sum(sent.kind == protocol.READ for sent in desk.wire.sent)
     desk.holds_answers = True
     desk.run(1.9)
-    assert watch.phase is Phase.SUBSCRIBING
+    assert watch.phase is WatchPhase.SUBSCRIBING
     return sum(sent.kind == protocol.READ for sent in desk.wire.sent) - before
 
 

@@ -12,7 +12,7 @@ import zmq
 
 from actors import TransportLimits
 from kvstore import protocol
-from kvstore.client.engine.watching.manager import Phase
+from kvstore.client.engine.watching.manager import WatchPhase
 from kvstore.protocol import MAX_PUBLISHED_BYTES, prefix_range
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import stream_topic
@@ -73,7 +73,7 @@ def test_a_watch_gets_what_is_too_large_to_be_published_from_the_history() -> No
         (3, 2 * MAX_PUBLISHED_BYTES),
         (4, 1),
     ]
-    assert desk.core.counters["watch_gaps"] == 1 and watch.phase is Phase.STREAMING
+    assert desk.core.counters["watch_gaps"] == 1 and watch.phase is WatchPhase.STREAMING
 
 
 def test_a_delete_of_many_keys_is_too_large_and_still_comes_as_one() -> None:

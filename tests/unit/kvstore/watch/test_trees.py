@@ -5,7 +5,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.base.codes import TREE_ONLY
-from kvstore.client.engine.watching.manager import Phase
+from kvstore.client.engine.watching.manager import WatchPhase
 from kvstore.client.engine.watching.watch import TreeWatch
 from kvstore.protocol import PREV_KV, watch
 from kvstore.protocol.key_paths import tree_range
@@ -96,7 +96,7 @@ def watching(desk: WatchDesk, start_revision: int = 0) -> TreeWatch:
     watch = TreeWatch("/a", start_revision, progress=False)
     desk.watches.start(watch, desk.now)
     desk.run(0.3)
-    assert watch.phase is Phase.STREAMING
+    assert watch.phase is WatchPhase.STREAMING
     return watch
 
 

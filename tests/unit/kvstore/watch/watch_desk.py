@@ -8,7 +8,7 @@ from collections.abc import Callable
 import msgpack
 
 from kvstore import protocol
-from kvstore.client.engine.watching.manager import Phase, Watch, Watches
+from kvstore.client.engine.watching.manager import Watch, WatchManager, WatchPhase
 from kvstore.client.results import WatchBatch
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.store.change_history import MAX_SCANNED_VERSIONS
@@ -35,7 +35,7 @@ class WatchDesk(Desk):
         max_streams: int = MAX_STREAMS,
     ) -> None:
         super().__init__(names)
-        self.watches = Watches(self.core, self.wire)
+        self.watches = WatchManager(self.core, self.wire)
         self.names = names
         self.max_scanned_versions = max_scanned_versions
         self.log: list[bytes] = []
@@ -201,7 +201,7 @@ class WatchDesk(Desk):
     ) -> Watch:
         watch = self.watch(prefix, start_revision, progress=progress, **options)
         self.run(0.3)
-        assert watch.phase is Phase.STREAMING
+        assert watch.phase is WatchPhase.STREAMING
         return watch
 
     def taken(self, watch: Watch) -> list[WatchBatch]:

@@ -224,7 +224,7 @@ def test_no_other_task_waits_for_a_watch_that_its_maker_reads_at_once(cluster: F
         await client.put("/a", "1")
         reading = asyncio.create_task(read(client))
         await asyncio.sleep(0)
-        assert client._engine.core.pause._held_until == 0.0
+        assert client._engine.core.backoff._held_until == 0.0
         while not reading.done():
             await client.put("/b", "1")
         assert reading.result() == b"1"

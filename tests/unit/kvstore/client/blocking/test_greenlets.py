@@ -20,19 +20,19 @@ import gevent, sys
 from kvstore.client import Client
 client = Client()
 watch = client.watch("/key")
-sockets = [found.socket for found in client._engine.connections._connections.values() if found.is_subscriber]
-def mend():
+sockets = [found.socket for found in client._engine.wire._connections.values() if found.is_subscriber]
+def recover():
     with client._lock:
-        client._engine.mend()
+        client._engine.recover()
     assert not any(socket.closed for socket in sockets)
     watch.cancel()
-end = {"cancel": watch.cancel, "mend": mend, "close": client.close}[sys.argv[1]]
+end = {"cancel": watch.cancel, "recover": recover, "close": client.close}[sys.argv[1]]
 gevent.joinall([gevent.spawn(watch.next), gevent.spawn(end)], raise_error=sys.argv[1] != "close")
 assert sockets and all(socket.closed for socket in sockets), "the greenlet that wakes must close them"
 """
 
 
-@pytest.mark.parametrize("end", ["cancel", "mend", "close"])
+@pytest.mark.parametrize("end", ["cancel", "recover", "close"])
 def test_a_greenlet_closes_a_connection_for_which_another_is_about_to_wait(end):
     with FakeCluster(1) as cluster:
         variables = {**os.environ, "ASSENT_ENDPOINTS": ",".join(cluster.endpoints)}

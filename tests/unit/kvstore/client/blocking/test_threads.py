@@ -59,7 +59,7 @@ def test_a_watch_that_nobody_looked_at_for_long_was_not_silent(
         engine = client._engine
         for _ in range(2):
             [descriptor] = [
-                descriptor for descriptor, each in engine.connections._by_socket.items() if each.is_subscriber
+                descriptor for descriptor, each in engine.wire._by_socket.items() if each.is_subscriber
             ]
             assert select.select([descriptor], [], [], 5.0)[0], "no heartbeat came"
             # As if an hour had passed since the client last looked at its sockets.

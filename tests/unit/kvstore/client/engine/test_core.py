@@ -208,7 +208,7 @@ def test_the_deadline_tells_what_is_known() -> None:
     for codes, expected in cases:
         desk.core.links.believed_leader = desk.core.links.all[0]
         call = desk.put(seconds=0.005)
-        desk.core.pause.until = 0.0
+        desk.core.backoff.until = 0.0
         desk.flush()
         sent = desk.take_one()
         for code in codes:
@@ -228,7 +228,7 @@ def test_a_refused_change_is_not_sent_again_right_before_its_deadline(code: int,
     call = desk.put(seconds=0.3)
     desk.flush()
     desk.refuse(desk.take_one(), code)
-    desk.core.links.believed_leader, desk.core.pause.until = desk.core.links.all[0], 0.0
+    desk.core.links.believed_leader, desk.core.backoff.until = desk.core.links.all[0], 0.0
     desk.now = call.deadline - left_seconds
     desk.flush()
     is_sent = code == protocol.OUTCOME_UNKNOWN or left_seconds > 0.01

@@ -9,7 +9,7 @@ from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client
 from kvstore.client.engine import timeouts
 from kvstore.client.engine.calls import write_barrier
-from kvstore.client.engine.calls.session import Session
+from kvstore.client.engine.calls.session import ClientSession
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
 
@@ -186,12 +186,12 @@ def test_the_end_of_the_session_settles_the_write(cluster, client, caplog):
 
 
 def test_a_write_after_one_in_doubt_waits_until_it_can_acknowledge_that_one():
-    session = Session(bytes(protocol.NONCE_BYTES))
+    session = ClientSession(bytes(protocol.NONCE_BYTES))
     slow, lost, meanwhile = (session.take_sequence() for _ in range(3))
-    session.doubt(lost)
+    session.mark_in_doubt(lost)
     session.answered(lost)
     session.note_applied(meanwhile)
-    assert session.doubted and session.take_sequence() == 0
+    assert session.in_doubt and session.take_sequence() == 0
     session.answered(slow)
     session.note_applied(session.take_sequence())
-    assert session.acknowledged_below > lost and not session.doubted
+    assert session.acknowledged_below > lost and not session.in_doubt

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from kvstore.client.engine import timeouts
-from kvstore.client.engine.routing.pool import Links
+from kvstore.client.engine.routing.pool import LinkPool
 from tests.unit.kvstore.client.fake_wire import FakeWire, endpoint_of
 
 ENDPOINTS = [endpoint_of(name) for name in "abc"]
@@ -18,7 +18,7 @@ def wire():
 
 @pytest.fixture
 def links(wire):
-    return Links(ENDPOINTS, wire, random.Random(1))
+    return LinkPool(ENDPOINTS, wire, random.Random(1))
 
 
 def test_a_search_under_way_can_be_hurried_but_does_not_begin_again(links) -> None:

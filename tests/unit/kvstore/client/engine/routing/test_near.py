@@ -57,7 +57,7 @@ def test_the_leader_gets_the_reads_of_a_near_node_in_trouble_until_that_is_back(
     assert desk.name_of(again) == "a"
     desk.reply(again, NOTHING)
     assert call.done and call.error is None
-    desk.pass_time(timeouts.SHUN_SECONDS)
+    desk.pass_time(timeouts.AVOID_SECONDS)
     node_of_a_read(desk)
     desk.pass_time(timeouts.CHECK_SECONDS)
     if trouble in ("gone", "no leader"):

@@ -6,7 +6,7 @@ from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch, KeyRefused, RevisionWentBack, State
 from kvstore.client.engine.routing.connection import MAX_OPEN_PROBES
 from kvstore.client.engine.timeouts import MAX_IDLE_SEARCH_SECONDS, MAX_SEARCH_SECONDS
-from kvstore.client.engine.wire.credentials import Refusal
+from kvstore.client.engine.wire.credentials import KeyRefusal
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.cluster import admin_call
 from kvstore.client.ops.kv import status_call
@@ -599,11 +599,11 @@ def test_closing_tells_each_caller_what_is_known() -> None:
 # ---- nodes that refuse the client's key ----
 
 
-UNKNOWN = Refusal("unknown", is_certain=True)
-UNCLEAR = Refusal("of another cluster", is_certain=False)
+UNKNOWN = KeyRefusal("unknown", is_certain=True)
+UNCLEAR = KeyRefusal("of another cluster", is_certain=False)
 
 
-def refuse_key(desk: Desk, name: str, refusal: Refusal) -> None:
+def refuse_key(desk: Desk, name: str, refusal: KeyRefusal) -> None:
     desk.core.failover.on_key_refused(desk.connection(name), refusal, desk.now)
     desk.pass_time(0.001)
 

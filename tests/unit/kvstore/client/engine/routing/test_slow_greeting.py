@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore.client.engine import timeouts
-from kvstore.client.engine.watching.manager import Watch, Watches
+from kvstore.client.engine.watching.manager import Watch, WatchManager
 from kvstore.client.ops.kv import status_call
 from kvstore.protocol import WATCH_SILENCE_SECONDS
 from tests.unit.kvstore.client.fake_wire import Desk, endpoint_of
@@ -24,7 +24,7 @@ def greeted_after(seconds):
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_a_watch_gives_up_a_silent_watch_port(greeting_seconds, has_keys):
     desk = greeted_after(greeting_seconds)
-    watches = Watches(desk.core, desk.wire, has_keys=has_keys)
+    watches = WatchManager(desk.core, desk.wire, has_keys=has_keys)
     watches.start(Watch(b"k", b"", 1, progress=False), desk.now)
     until = desk.now + 2 * WATCH_SILENCE_SECONDS + 0.5
     while desk.now < until:

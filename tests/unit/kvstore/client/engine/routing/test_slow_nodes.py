@@ -5,7 +5,7 @@ from msgpack import packb
 
 from kvstore.client import State
 from kvstore.client.engine.timeouts import BUSY_SECONDS, DEAD_SECONDS
-from kvstore.client.engine.watching.manager import Phase
+from kvstore.client.engine.watching.manager import WatchPhase
 from kvstore.client.ops.kv import get_call
 from kvstore.protocol import OK, READ, STALE_READ, STATUS, WATCH_SILENCE_SECONDS, encode_results
 from kvstore.protocol.channels import CHANNEL_BYTE, reply_head
@@ -159,7 +159,7 @@ def test_a_watch_leaves_a_silent_node_at_once_if_another_one_is_quick():
     watch = desk.established()
     desk.mute = {"a"}
     desk.run(WATCH_SILENCE_SECONDS + 0.3)
-    assert desk.place_of(watch) != "a" and watch.phase is Phase.STREAMING
+    assert desk.place_of(watch) != "a" and watch.phase is WatchPhase.STREAMING
 
 
 def test_a_client_that_only_watches_replaces_a_dead_connection():
@@ -210,11 +210,11 @@ def test_one_stall_does_not_slow_the_search_for_a_leader():
 def test_a_quick_answer_ends_the_patience_with_a_connection_that_had_returned():
     desk = stalled_once(5.0)
     [link] = desk.core.links.all
-    assert link.connection.spared_until > desk.now
+    assert link.connection.kept_until > desk.now
     desk.put()
     desk.flush()
     desk.reply(desk.take_one(), [OK, 4, None])
-    assert link.connection.spared_until < desk.now and link.health.lag_seconds(desk.now) == 0.0
+    assert link.connection.kept_until < desk.now and link.health.lag_seconds(desk.now) == 0.0
 
 
 def test_writes_keep_their_order_if_their_connection_returns_and_its_node_is_deposed():
@@ -225,10 +225,10 @@ def test_writes_keep_their_order_if_their_connection_returns_and_its_node_is_dep
     sent = desk.take_one()
     desk.pass_time(DEAD_SECONDS + 0.5)
     desk.put("second", seconds=25.0)
-    desk.core.pause.hold_back(desk.now)  # so the second one stays in its queue
+    desk.core.backoff.hold_back(desk.now)  # so the second one stays in its queue
     desk.leader = None
     desk.reply(probe_of(desk, sent.connection), [OK, desk.status("a")])
-    desk.core.pause.let_go()
+    desk.core.backoff.let_go()
     desk.term, desk.leader = 2, "b"
     desk.pass_time(0.0)
     desk.join("b")
@@ -254,7 +254,7 @@ def relaying():
 def test_a_channel_that_has_ended_is_not_opened_again():
     desk, relay, relayed = relaying()
     links, channel = desk.core.links, relayed.connection.number
-    links.former.keep(relayed, desk.now)
+    links.suspected.keep(relayed, desk.now)
     links.close(relayed)
     desk.receive(relay.connection.number, reply_head(channel))
     links.open(relayed, desk.now, relay)

@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.client import AsyncClient, Client
 from kvstore.client.aio import requester
-from kvstore.client.engine.watching.manager import Watches
+from kvstore.client.engine.watching.manager import WatchManager
 from kvstore.client.engine.watching.subscribers import LINGER_SECONDS, MIN_PULSED_STREAMS
 from kvstore.errors import ClientClosed
 from kvstore.protocol import WATCH_SILENCE_SECONDS
@@ -23,7 +23,7 @@ def no_other_clients(monkeypatch) -> None:
 
 def lingering_desk() -> WatchDesk:
     desk = WatchDesk()
-    desk.watches = Watches(desk.core, desk.wire, lingers=True)
+    desk.watches = WatchManager(desk.core, desk.wire, lingers=True)
     return desk
 
 

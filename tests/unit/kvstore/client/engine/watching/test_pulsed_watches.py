@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore.client.engine.watching import subscribers
-from kvstore.client.engine.watching.manager import Phase, Watch
+from kvstore.client.engine.watching.manager import Watch, WatchPhase
 from kvstore.client.engine.watching.subscribers import MIN_PULSED_STREAMS
 from kvstore.errors import ClientClosed
 from kvstore.protocol import WATCH_HEARTBEAT_SECONDS, WATCH_SILENCE_SECONDS
@@ -29,7 +29,7 @@ class PulsingDesk(WatchDesk):
     def many(self, count: int = MIN_PULSED_STREAMS, **options: bool) -> list[Watch]:
         watches = [self.watch(f"/{number}/", **options) for number in range(count)]
         self.run(ROUND_SECONDS)
-        assert {watch.phase for watch in watches} == {Phase.STREAMING}
+        assert {watch.phase for watch in watches} == {WatchPhase.STREAMING}
         return watches
 
     def asks_for_pulses(self) -> bool:

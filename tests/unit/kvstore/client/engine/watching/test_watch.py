@@ -8,7 +8,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import ClusterMismatch
 from kvstore.client.engine.watching.history_requests import LEADER_WAIT_SECONDS
-from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase, Watch
+from kvstore.client.engine.watching.manager import MAX_BATCHES, Watch, WatchPhase
 from kvstore.client.engine.watching.watch import ClusterWatch
 from kvstore.protocol import STALE_READ
 from kvstore.protocol import watch as watch_frames
@@ -20,7 +20,7 @@ def has_events(frame: Frame) -> bool:
     return len(frame) == 3 and frame[2] != watch_frames.encode_events([])
 
 
-def phase_of(watch: Watch) -> Phase:
+def phase_of(watch: Watch) -> WatchPhase:
     return watch.phase
 
 
@@ -43,11 +43,11 @@ def test_the_history_is_asked_for_after_the_first_sign_of_the_stream() -> None:
     watch = desk.watch("/", 1)
     desk.holds_answers = True
     desk.run(0.5)
-    assert watch.phase == Phase.SUBSCRIBING
+    assert watch.phase == WatchPhase.SUBSCRIBING
     assert desk.take(STALE_READ) == []
     desk.mute.clear()
     desk.run(0.6)
-    assert phase_of(watch) == Phase.HISTORY
+    assert phase_of(watch) == WatchPhase.HISTORY
     assert len(desk.take(STALE_READ)) == 1
 
 
@@ -123,7 +123,7 @@ def test_history_comes_in_pages() -> None:
     watch = desk.watch("/", 1)
     desk.run(0.3)
     assert desk.revisions(watch) == list(range(2, 42))
-    assert watch.phase == Phase.STREAMING
+    assert watch.phase == WatchPhase.STREAMING
 
 
 def test_a_page_that_comes_too_late_is_given_more_time() -> None:
@@ -190,13 +190,13 @@ def test_watches_of_one_range_share_a_subscription() -> None:
     desk.mute = set("abc")  # the second needs no sign of life: the first had one
     second = desk.watch()
     desk.run(0.1)
-    assert second.phase == Phase.STREAMING
+    assert second.phase == WatchPhase.STREAMING
     desk.mute.clear()
     desk.store("/1")
     desk.watches.cancel(first)
     desk.store("/2")
     assert desk.revisions(second) == [2, 3]
-    assert first.phase == Phase.ENDED
+    assert first.phase == WatchPhase.ENDED
     assert [len(topics) for topics in desk.wire.topics.values()] == [1]
     desk.watches.cancel(second)
     assert desk.wire.topics == {}
@@ -309,14 +309,14 @@ def test_a_watch_whose_cluster_was_replaced_says_so_when_no_node_is_left() -> No
     watch, whole = desk.established(), ClusterWatch()
     desk.watches.start(whole, desk.now)
     for name in "ba":
-        assert watch.phase is whole.phase is Phase.STREAMING or name == "b"
+        assert watch.phase is whole.phase is WatchPhase.STREAMING or name == "b"
         desk.replaced.add(name)
         for number in desk.subscribers(name):
             desk.lose_subscriber(number)
         if desk.connection(name):
             desk.lose(name)
         desk.run(1.0)
-    assert watch.phase is whole.phase is Phase.ENDED
+    assert watch.phase is whole.phase is WatchPhase.ENDED
     assert type(watch.error) is type(whole.error) is ClusterMismatch
 
 
@@ -364,7 +364,7 @@ def test_a_compacted_start_ends_the_watch() -> None:
     desk.compact(42)
     watch = desk.watch("/", 5)
     desk.run(1.5)
-    assert watch.phase == Phase.ENDED
+    assert watch.phase == WatchPhase.ENDED
     assert isinstance(watch.error, errors.Compacted)
     assert watch.error.compact_revision == 42
     boundary = desk.established("/", 42)
@@ -412,7 +412,7 @@ def test_a_slow_consumer_costs_bounded_memory_and_gets_everything() -> None:
         if number % 100 == 0:
             desk.turn()
             assert len(watch.queue) <= 2 * MAX_BATCHES
-    assert watch.phase == Phase.FULL
+    assert watch.phase == WatchPhase.FULL
     for _ in range(200):
         for _ in range(100):
             batch = desk.watches.take(watch, desk.now)
@@ -430,7 +430,7 @@ def test_a_full_watch_whose_node_is_lost_goes_on_elsewhere() -> None:
     watch = desk.established()
     for number in range(MAX_BATCHES + 10):
         desk.store(f"/{number}")
-    assert watch.phase == Phase.FULL
+    assert watch.phase == WatchPhase.FULL
     desk.lose_subscriber(desk.subscribers("a")[0])
     desk.run(0.1)
     seen = desk.revisions(watch)
@@ -465,16 +465,16 @@ def test_a_cancelled_watch_says_where_its_consumer_was() -> None:
 
 
 def test_cancelling_in_every_phase_leaves_nothing_behind() -> None:
-    for phase in (Phase.PLACELESS, Phase.SUBSCRIBING, Phase.HISTORY, Phase.STREAMING):
+    for phase in (WatchPhase.UNASSIGNED, WatchPhase.SUBSCRIBING, WatchPhase.HISTORY, WatchPhase.STREAMING):
         desk = WatchDesk()
-        desk.mute = set("abc") if phase is Phase.SUBSCRIBING else set()
-        desk.holds_answers = phase is Phase.HISTORY
+        desk.mute = set("abc") if phase is WatchPhase.SUBSCRIBING else set()
+        desk.holds_answers = phase is WatchPhase.HISTORY
         watch = desk.watch()
-        if phase is not Phase.PLACELESS:
+        if phase is not WatchPhase.UNASSIGNED:
             desk.run(0.3)
         assert watch.phase == phase
         desk.watches.cancel(watch)
-        assert phase_of(watch) == Phase.ENDED
+        assert phase_of(watch) == WatchPhase.ENDED
         desk.holds_answers = False
         desk.run(0.3)
         assert desk.wire.topics == {}
@@ -547,7 +547,7 @@ def test_a_fenced_node_is_not_waited_for() -> None:
     desk.status = lambda name: status(name) | {"fenced": {"index": 7} if name == "a" else None}  # type: ignore[method-assign]
     watch = desk.watch()
     desk.run(0.6)
-    assert watch.phase is Phase.STREAMING and place(desk, watch) == "b"
+    assert watch.phase is WatchPhase.STREAMING and place(desk, watch) == "b"
 
 
 # ---------------------------------------------------------------- a node that stays behind

@@ -55,12 +55,12 @@ def test_calls_beyond_the_bound_wait_for_an_answer_and_an_outdated_one_is_droppe
     first, second, *_, last = watches = watches_on_a_node(MAX_ASKED + 1)
     for watch in watches:
         requests.ask_history(watch, 0.0)
-    assert len(sent) == MAX_ASKED and list(requests.put_off) == [last]
+    assert len(sent) == MAX_ASKED and list(requests.deferred) == [last]
     first.attempt += 1
     for call in sent[:2]:
         call.callback(call)
-    requests.hand_out(lambda watch, call, now: answered.append(watch), 0.0)
-    assert answered == [second] and len(sent) == MAX_ASKED + 1 and not requests.put_off
+    requests.dispatch(lambda watch, call, now: answered.append(watch), 0.0)
+    assert answered == [second] and len(sent) == MAX_ASKED + 1 and not requests.deferred
 
 
 def test_a_call_that_the_core_refuses_is_reported():

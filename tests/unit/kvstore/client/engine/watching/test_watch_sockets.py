@@ -10,7 +10,7 @@ import zmq
 
 from kvstore import errors
 from kvstore.client import AsyncClient, BlockingWatch, Client
-from kvstore.client.engine.wire.sockets import _OPTIONS, MAX_UNSENT_FRAMES, Connections
+from kvstore.client.engine.wire.sockets import _OPTIONS, MAX_UNSENT_FRAMES, ZmqWire
 from kvstore.protocol import MAX_PUBLISHED_BYTES
 from tests.harness.waiting import wait_for
 from tests.unit.kvstore.client.fake_server import FakeCluster
@@ -236,7 +236,7 @@ def test_what_waits_in_the_watchers_process_is_bounded(cluster: FakeCluster) -> 
     """Nobody reads for a blocking client while its program is busy. Replies have no bound of their own: the
     client has asked for them."""
     with Client(cluster.endpoints) as client, client.watch("/", prefix=True):
-        connections = client._engine.connections._connections.values()
+        connections = client._engine.wire._connections.values()
         [unread] = [found.socket.get(zmq.RCVHWM) for found in connections if found.is_subscriber]
         assert isinstance(unread, int) and 0 < unread * MAX_PUBLISHED_BYTES <= 128 << 20  # 0 is no bound
 
@@ -246,7 +246,7 @@ def test_thousands_of_watches_that_begin_and_end_at_once_all_reach_a_busy_node(m
     # Otherwise the kernel ends the connection if a slow machine keeps the node from reading for 3 s.
     monkeypatch.setitem(_OPTIONS, zmq.TCP_MAXRT, 0)
     topics = [b"%04d" % number for number in range(3 * MAX_UNSENT_FRAMES)]
-    connections = Connections(Mock())
+    connections = ZmqWire(Mock())
     with zmq.Context() as context, context.socket(zmq.XPUB) as node:
         node.linger, node.rcvtimeo = 0, 30_000
         node.set(zmq.XPUB_VERBOSER, 1)

@@ -7,7 +7,7 @@ import pytest
 from kvstore import errors
 from kvstore.client import AsyncClient, Client
 from kvstore.client.engine.watching.history_requests import POLLING_SECONDS
-from kvstore.client.engine.watching.manager import MAX_BATCHES, Phase, Watch
+from kvstore.client.engine.watching.manager import MAX_BATCHES, Watch, WatchPhase
 from kvstore.protocol import MAX_PUBLISHED_BYTES
 from tests.unit.kvstore.client.fake_server import FakeCluster
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
@@ -34,18 +34,18 @@ def test_a_watch_for_which_no_node_has_room_any_more_misses_nothing() -> None:
             desk.run(0.5)
         desk.run(1.0)
         assert desk.revisions(watch) == written
-    assert watch.phase is Phase.POLLING
+    assert watch.phase is WatchPhase.POLLING
 
 
 def test_it_gets_a_stream_again_when_there_is_room() -> None:
     desk, watch = without_room()
     desk.run(1.0)
-    assert watch.phase is Phase.POLLING
+    assert watch.phase is WatchPhase.POLLING
     desk.max_streams = 1
     desk.restart("b")
     first = desk.store("/1")
     desk.run(POLLING_SECONDS + 1.0)
-    assert watch.phase is Phase.STREAMING
+    assert watch.phase is WatchPhase.STREAMING
     second = desk.store("/2")
     assert desk.revisions(watch) == [first, second]
 
@@ -61,7 +61,7 @@ def test_meanwhile_it_waits_through_an_outage_tells_progress_and_bounds_its_queu
     assert [(batch.revision, batch.events) for batch in desk.taken(watch)] == [(revision, [])]
     written = [desk.store("/key") for _ in range(MAX_BATCHES + 1)]
     desk.run(1.0)
-    assert watch.phase is Phase.FULL
+    assert watch.phase is WatchPhase.FULL
     written.append(desk.store("/key"))
     seen = desk.revisions(watch)
     desk.run(2.0)
@@ -85,7 +85,7 @@ def test_both_clients_go_on_over_sockets() -> None:
                 for _ in range(2):
                     revision = (await client.put("/a", "")).revision
                     assert (await anext(one)).revision == other.next(30).revision == revision
-                assert one._watch.phase is other._watch.phase is Phase.POLLING
+                assert one._watch.phase is other._watch.phase is WatchPhase.POLLING
 
     with FakeCluster(2) as cluster, Client(cluster.endpoints) as blocking:
         asyncio.run(scenario(cluster, blocking))
@@ -111,7 +111,7 @@ def test_progress_right_after_a_compaction_comes() -> None:
     desk.watches.request_progress(watch, desk.now)
     desk.run(1.0)
     assert [(batch.revision, batch.events) for batch in desk.taken(watch)] == [(revision, [])]
-    assert watch.phase is Phase.STREAMING
+    assert watch.phase is WatchPhase.STREAMING
 
 
 @pytest.mark.parametrize("size_bytes", [1, 2 * MAX_PUBLISHED_BYTES])

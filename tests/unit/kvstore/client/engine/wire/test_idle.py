@@ -29,9 +29,9 @@ def is_called(listener: socket.socket, seconds: float) -> bool:
 
 def await_report(client: Client | AsyncClient) -> None:
     """Waits until a monitor of the client has something to tell, and leaves it there."""
-    connections = client._engine.connections._connections.values()
+    connections = client._engine.wire._connections.values()
     wait_for(lambda: any(sockets.has_input(each.monitor) for each in connections))
-    client._engine.connections.touch_all()  # that look took the descriptor's signal
+    client._engine.wire.touch_all()  # that look took the descriptor's signal
 
 
 @pytest.mark.parametrize("kind", ["open", "open_subscriber"])

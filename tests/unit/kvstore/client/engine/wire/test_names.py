@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from kvstore import errors
 from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client
-from kvstore.client.engine.wire.resolver import NamedHosts
+from kvstore.client.engine.wire.resolver import HostResolver
 from tests.harness.waiting import wait_for
 from tests.unit.actors.name_server import NameServer, name_server
 from tests.unit.kvstore.client.fake_server import FakeCluster
@@ -66,7 +66,7 @@ def test_libzmq_gets_addresses_and_their_kind_and_never_a_name(server: NameServe
         "tcp://four.test:7101": ("tcp://127.0.0.4:7101", False),
         "tcp://six.test:7101": ("tcp://[::6]:7101", True),
     }
-    hosts = NamedHosts(lambda descriptor, is_open: None)
+    hosts = HostResolver(lambda descriptor, is_open: None)
     for number, (endpoint, connected) in enumerate(expected.items()):
         socket = PretendedSocket()
         hosts.connect(number, socket, endpoint)

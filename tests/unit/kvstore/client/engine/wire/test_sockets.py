@@ -29,7 +29,7 @@ allow_all_files()
 holder = socket.socket()
 holder.bind(("127.0.0.1", 0))  # and does not listen
 endpoint = "tcp://127.0.0.1:{}".format(holder.getsockname()[1])
-connections = Engine([endpoint], max_outstanding=1).connections
+connections = Engine([endpoint], max_outstanding=1).wire
 for number in range(1000, 1350):
     connections.open(number, endpoint)
 for number in range(1000, 1350):
