@@ -1,6 +1,11 @@
 """When a client sends nothing but pinned calls: after a refusal, and while a watch is about to begin.
 
-May know: time as it is passed in.
+A refused call that is sent again at once only adds load to a node that is overloaded or has no leader. So the
+client pauses, by exponential backoff with jitter. The cap is low, since the pause delays the first write
+after an election. One pause holds for all queues, so that later calls do not overtake the refused ones.
+
+The asyncio client uses the same pause to keep later writes from overtaking the start of a watch. Either kind
+ends by itself. May know: time as it is passed in.
 """
 
 import random
@@ -12,7 +17,7 @@ MAX_HOLD_SECONDS: Final = 1.0
 
 
 class RetryBackoff:
-    """Owned by the core."""
+    """The core sends from its queues only when `until` has passed. Owned by the core."""
 
     __slots__ = ("_held_until", "_rng", "_until_before", "holds", "next_seconds", "until")
 

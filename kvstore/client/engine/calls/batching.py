@@ -1,6 +1,11 @@
-"""Frames of requests: which calls go together in one, and how long the node may take for it.
+"""Request batching: which calls go together in one frame, and how long the node may take for it.
 
-May know: calls and the limits of the protocol.
+A frame costs both sides more than a call in it. So the calls that have queued up since the last flush share
+frames, and none waits for a frame to fill. A frame also carries the time that its calls have left (deadline
+propagation), so that a node can drop work for which nobody waits.
+
+The calls of one user keep their order. Only a frame of a single call can exceed FRAME_BYTES. May know: calls
+and the limits of the protocol.
 """
 
 from collections.abc import Iterator

@@ -1,5 +1,9 @@
 """The errors that tell a caller why no answer came.
 
+A bare timeout says neither what to repair nor whether a write has happened. So the error is chosen from what
+the call and the links have last seen. A change that may have been applied always ends in OutcomeUnknown,
+because any other error invites the program to make it again.
+
 May know: calls and links, and changes neither.
 """
 

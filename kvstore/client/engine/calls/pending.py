@@ -1,12 +1,16 @@
 """All calls that are not finished: their number, their size and their deadlines.
 
-May know: calls, and time as it is passed in.
+During an outage, a program can submit calls faster than they end. Admission control bounds their number and
+bytes, and refuses further ones at once. The deadlines lie in a min-heap with lazy deletion, since nearly all
+calls end before theirs.
 
 - Each call that is admitted ends once, by finish().
-- The limits hold for the calls of the program, not for the few that the client makes for itself, nor for
-  the waits of its locks.
+- The limits hold for the calls of the program, not for the few that the client makes for itself, nor for the
+  waits of its locks.
 - Nothing here refers to a call that has ended. Its result may be large, and its error holds its caller's
   frames.
+
+May know: calls, and time as it is passed in.
 """
 
 from collections import deque
@@ -27,7 +31,7 @@ _sequence_of = attrgetter("sequence")
 
 
 class PendingCalls:
-    """Owned by the core."""
+    """Admits calls, finds those that are due, and ends them. Owned by the core."""
 
     __slots__ = ("_deadlines", "_max_outstanding", "_open", "outstanding", "outstanding_bytes", "serial")
 

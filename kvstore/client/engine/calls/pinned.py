@@ -1,7 +1,11 @@
 """Calls that only one node may answer, while they wait for a link to it.
 
-May know: calls, links, and time as it is passed in. A call is *pinned* to a link, or *names* a node to which
-a link has yet to be found.
+A node's status, its metrics or a page of its history mean nothing if another node answers. So such a call has
+node affinity, and no failover: it fails with its connection. It is *pinned* to a link, or *names* a node to
+which a link has yet to be found.
+
+These calls wait apart from the core's queues, so a node that is down delays no call to another. May know:
+calls, links, and time as it is passed in.
 """
 
 from collections.abc import Callable, Iterator

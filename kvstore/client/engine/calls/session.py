@@ -1,7 +1,12 @@
-"""The client's session: it lets the cluster apply a write only once, though it was sent twice (dissertation
-6.3).
+"""The client's session: it lets the cluster apply a write only once, though it was sent twice.
 
-May know: sequences; nothing of links, frames or time.
+After a lost connection, a client cannot know whether its write was applied. So each write has an idempotency
+key, which is the session's id and a sequence number (dissertation 6.3). The cluster remembers the result
+under that key, and answers a retry with it. Each write also carries a cumulative acknowledgement, below which
+the cluster forgets the results and applies nothing more.
+
+The unanswered sequences lie in a sliding window: `next_sequence - acknowledged_below <= WINDOW`. May know:
+sequences; nothing of links, frames or time.
 """
 
 from typing import Final
@@ -38,7 +43,7 @@ class ClientSession:
         self.acknowledged_below = 1
         # The highest sequence that ended without a known outcome, and may yet be applied. 0: there is none.
         self.in_doubt = 0
-        self._barrier_sequence = 0  # writes from this sequence on acknowledge `doubted`
+        self._barrier_sequence = 0  # writes from this sequence on acknowledge `in_doubt`
 
     @property
     def is_open(self) -> bool:

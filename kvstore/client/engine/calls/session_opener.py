@@ -1,6 +1,11 @@
 """The opening of a session: before the first write, and again when the cluster has forgotten the last one.
 
-May know: the session, calls, and times as they are passed in; nothing of links or queues.
+A session costs a log entry and the cluster's memory, so it is opened lazily, and a client that only reads has
+none. The opening may be sent twice, too. A nonce makes it idempotent.
+
+A new session opens only after all writes of the old one have ended, since the cluster could not recognise
+their retries in it. May know: the session, calls, and times as they are passed in; nothing of links or
+queues.
 """
 
 import random

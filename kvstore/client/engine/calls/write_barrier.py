@@ -1,12 +1,14 @@
-"""Linearizable reads that wait until a write with an unknown outcome can no longer be applied.
+"""Holds linearizable reads back until a write with an unknown outcome can no longer be applied.
+
+Such a write is *in doubt*. It may still be on its way, so a read that does not find it proves nothing. But
+the cluster never applies a sequence that a later write has acknowledged. So an empty write goes first, as a
+barrier. A read behind it either sees the write in doubt, or that write never happens.
+
+A client that cannot write must still read. An empty read, the canary, tells that case from an outage. Once
+the canary has an answer, the barrier gets half of the time that the reads have left. If the barrier fails,
+the reads go on without that promise, and the log says so.
 
 May know: calls, the session, and time as it is passed in.
-
-Such a write may still be on its way, so a read that does not find it proves nothing. But the cluster never
-applies a sequence that a later write has acknowledged. So an empty write goes first: the barrier.
-
-A client that cannot write must still read. An empty read, the trial, tells that case from an outage. Once the
-trial has an answer, the barrier gets half of the time that the reads have left.
 """
 
 from collections.abc import Callable
@@ -28,8 +30,8 @@ class WriteBarrier:
         self.reads: list[Call] = []  # the oldest first
         self._submit = submit
         self._give_up = give_up
-        self._own: tuple[Call, Call] | None = None  # the barrier and the trial; None without `reads`
-        self._waits_until = _NEVER  # set when the trial has its answer
+        self._own: tuple[Call, Call] | None = None  # the barrier and the canary; None without `reads`
+        self._waits_until = _NEVER  # set when the canary has its answer
 
     def release(self, session: ClientSession, now: float) -> list[Call]:
         """Returns the reads that may be sent now."""
@@ -64,7 +66,7 @@ class WriteBarrier:
 
 
 def _own_calls() -> tuple[Call, Call]:
-    """Returns a barrier and a trial. Transactions without keys need no right, and make no revision."""
+    """Returns a barrier and a canary. Transactions without keys need no right, and make no revision."""
     calls = txn.writing_call([], [], [], _ignore), read_call(txn.transaction_call(txn.EMPTY).body, _ignore)
     for call in calls:
         call.is_internal, call.callback = True, _ignore

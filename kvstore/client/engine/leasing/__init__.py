@@ -1,1 +1,1 @@
-"""Leases."""
+"""Renews the leases that a client holds, and revokes those that it gave up. Begin with `keepalive.py`."""

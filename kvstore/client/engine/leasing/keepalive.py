@@ -1,13 +1,15 @@
 """Leases that a client keeps alive: which to renew when, many in one request, and when one is lost.
 
+A holder must stop relying on a lease before the cluster ends it, even if no message can tell it so. The
+cluster keeps a lease for at least its TTL after the client asked for it. So a client counts the TTL from the
+moment of asking, and relies on the lease no longer than that, whatever the cluster does. That also holds for
+an answer that comes after its deadline: it counts, from the moment at which it was asked for.
+
+A keep-alive is due after a third of the TTL, which leaves time for an election and retries. A waiting
+contender relies on nothing. So its lease only lapses in an outage, and counts again once renewed.
+
 May know: leases as a client holds them, and the clock of leases; no socket, thread or event loop. The
 blocking and the asyncio client each add the waiting, in their `leases.py`.
-
-The cluster keeps a lease for at least its TTL after the client asked for it. So a client counts the TTL from
-the moment of asking, and relies on the lease no longer than that, whatever the cluster does. That also holds
-for an answer that comes after its deadline: it counts, from the moment at which it was asked for.
-
-A waiting contender relies on nothing. So its lease only lapses in an outage, and counts again once renewed.
 """
 
 import os

@@ -1,7 +1,11 @@
 """Leases that a client has given up, and revokes until the cluster has answered.
 
-May know: lease ids, calls and errors; no socket, thread, clock or event loop. An outage does not use up a
-lease. So a lease often outlives its holder's trust in it, and its keys would keep others waiting.
+An outage does not use up a lease. So a lease often outlives its holder's trust in it, and its keys would keep
+others waiting. A bounded retry queue revokes such leases in the background. That only saves time, since a
+lease that finds no room here still expires.
+
+"No such lease" is final only after the grant has ended, because a revocation may overtake it. May know: lease
+ids, calls and errors; no socket, thread, clock or event loop.
 """
 
 from itertools import islice

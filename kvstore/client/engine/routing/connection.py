@@ -1,7 +1,10 @@
 """One connection of a link: what is known of it from the attempt to connect until its end.
 
-May know: time as it is passed in. `Links.open` makes a new one each time, so nothing of an earlier connection
-can linger.
+A report about an old connection may arrive after a new one was opened, and must not count for that one. So
+each connection has a number that is never used again, which serves as a generation number. `LinkPool.open`
+makes a new object with it, so nothing of an earlier connection can linger.
+
+May know: time as it is passed in.
 """
 
 from typing import Final

@@ -1,7 +1,13 @@
-"""What a client does when a connection ends, a node is slow or silent, or another node leads.
+"""Failover: what a client does when a connection ends, a node is slow or silent, or another node leads.
 
-May know: links, and time as it is passed in. It acts on the verdicts of `link_health.py`, and begins and ends
-the search for the leader. The calls stay with the core, which it asks to send them elsewhere or to fail them.
+The end of a connection and a refusal are reported at once. But a frozen or cut-off leader reports nothing. So
+a periodic health check has `link_health.py` judge each link that owes answers, and this file acts on the
+verdict. Whatever may have changed the leader ends in follow_leader(), which begins or ends the search.
+
+A link is closed only after its calls were taken back, so that none is lost with it. The calls stay with the
+core, which is asked to send them elsewhere or to fail them.
+
+May know: links, and time as it is passed in.
 """
 
 from typing import Any
@@ -20,13 +26,13 @@ lazy from kvstore.client.engine.wire.credentials import KeyRefusal
 
 
 class Failover:
-    """Owned by the core."""
+    """Takes the events of connections, and runs the timers of checks and searches. Owned by the core."""
 
     def __init__(self, core: ClientCore, pending_calls: PendingCalls) -> None:
         self._core, self._links, self._pending_calls = core, core.links, pending_calls
         self._redirected_at = float("-inf")
         self.check_at: float | None = None  # when to check the links next; None if nothing is pending
-        self.is_check_deferred = False  # that is later than usual, because only parked calls are under way
+        self.is_check_deferred = False  # that is later than usual, because only long polls are under way
         self._last_link: Link | None = None  # the link used for reads when a leader was last known
         self._last_term = 0
         self._owing: set[Link] = set()  # an answer to a call that was given up since the last check

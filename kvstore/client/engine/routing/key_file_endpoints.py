@@ -1,10 +1,13 @@
 """Keeps the endpoints in a client's key file up to date, so that the file is enough after members have moved.
 
-May know: key files, and the endpoints that members report. Endpoints are only added: one that is no member's
-may be that of a proxy. `assent keys endpoints` removes them.
+The file's endpoints are a bootstrap list, which goes stale as members are replaced. So the client writes back
+the members that it discovers. Endpoints are only added, up to MAX_ENDPOINTS: one that is no member's may be
+that of a proxy. `assent keys endpoints` removes them.
 
 A client that was given other endpoints than those of its file learns nothing. It may be talking to a copy of
 the cluster, which was restored with the same key.
+
+May know: key files, and the endpoints that members report.
 """
 
 from collections.abc import Sequence
@@ -25,7 +28,7 @@ READ_AGAIN_SECONDS: Final = 1.0
 
 
 class KeyFileEndpoints:
-    """Owned by the links of one client."""
+    """Writes members into the key file, and reads it again in an outage. Owned by the pool."""
 
     def __init__(self, keys: ClientKeys) -> None:
         self._keys = keys

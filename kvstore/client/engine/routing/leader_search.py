@@ -1,7 +1,14 @@
-"""The search for the leader: when it takes its next step, and which node that step tries.
+"""Leader discovery: while no leader is in reach, when to try which node.
 
-May know: links, and time as it is passed in. While no leader is in reach, all known endpoints are tried, and
-probed again every few milliseconds. The answers go to `pool.py`.
+Nobody announces a new leader to a client, so the client polls. It probes the connected nodes round robin, one
+in each step. The interval is short while an election may be the reason, and then backs off exponentially.
+Jitter keeps the clients that have lost the same leader from probing in step.
+
+A new client staggers its connections instead, as Happy Eyeballs does (RFC 8305). Its first node may only be
+busy, and thousands of clients that each connect to all nodes would make that worse.
+
+A search is under way if and only if `due_at` is set. It only asks: `pool.py` takes the answers, and
+`failover.py` ends it. May know: links, and time as it is passed in.
 """
 
 from kvstore.client.engine import timeouts
@@ -10,7 +17,7 @@ lazy from kvstore.client.engine.routing.pool import LinkPool
 
 
 class LeaderSearch:
-    """Owned by the links of one client."""
+    """The schedule of a search: begin(), step() whenever `due_at` has come, end(). Owned by the pool."""
 
     def __init__(self, links: LinkPool) -> None:
         self._links = links

@@ -1,6 +1,11 @@
 """One link: an endpoint, its node, and the calls that are under way there.
 
-May know: calls, and time as it is passed in. `failover.py` decides what happens to a link.
+Connections come and go, but what the client has learned of an endpoint must last, such as its node's name and
+health. So a link is a small state machine, with one connection after the other: CLOSED, OPENING until its
+node has answered a probe, READY, and CLOSED again.
+
+Calls are sent only on a READY link, and a CLOSED one has none pending. May know: calls, and time as it is
+passed in. `failover.py` decides what happens to a link.
 """
 
 from enum import Enum
@@ -33,7 +38,7 @@ class Link:
         self.watch_endpoint: str | None = None
         self.avoided_until = float("-inf")  # it was slow, so near reads and watches prefer others
         self.pending: dict[int, Call] = {}  # by request id, ascending; all sent on its present connection
-        # Likewise, the calls of kind WAIT. Their node owes no answer, so they say nothing about its health.
+        # Likewise, the calls of kind WAIT. Their node owes no answer, so they say nothing of its health.
         self.long_polls: dict[int, Call] = {}
         self.waiting: list[Call] = []  # pinned to this link, to be sent when it is READY
         self.health = LinkHealth(self)

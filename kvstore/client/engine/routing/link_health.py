@@ -1,6 +1,12 @@
-"""The health of a link: how late its node answers, how long it has been silent, and the verdict on that.
+"""The failure detector of one link: how late its node answers, how long it has been silent, and the verdict.
 
-May know: what its own link is owed, and time as it is passed in. Judging changes nothing: the caller acts.
+A client cannot tell a dead node from a slow one, and leaving a slow one adds a handshake to the cluster's
+work. So the detector has adaptive timeouts in two stages. A node that owes a result for long is *slow*, which
+mainly costs probes. One that sends nothing at all is *dropped*, sooner if other nodes answer. The limit of
+silence grows with the node's measured lag, and doubles after each drop, up to a bound.
+
+Only time in which the node owes an answer counts, so an idle link is never suspected. Judging changes
+nothing: the caller acts. May know: what its own link is owed, and time as it is passed in.
 """
 
 from enum import Enum
@@ -18,7 +24,7 @@ class LinkVerdict(Enum):
 
 
 class LinkHealth:
-    """Owned by its link, and outlasts its connections."""
+    """Times one node's answers. Owned by its link, and outlasts its connections."""
 
     def __init__(self, link: Link) -> None:
         self._link = link

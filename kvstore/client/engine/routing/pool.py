@@ -1,14 +1,19 @@
-"""Links to the nodes, and which of them leads to the leader.
+"""A client's connection pool and leader cache: the links to the nodes, and which of them gets a call.
 
-May know: endpoints, answers to STATUS, time as it is passed in, and a Wire; nothing of sockets, sessions or
-what the calls say.
+Any node may name a leader, and a node that is cut off names an old one. Terms put these reports in order, so
+the pool follows the report with the highest term. The nodes' answers also name the members, so one endpoint
+is enough to discover the others.
 
+- `leader_term` never falls. `believed_leader` is only a hint, which a refusal or a later probe corrects.
 - A node gets no call before it has named its cluster. It does so in its answer to a probe, which is a request
   for its STATUS.
 - A cluster is its id and its origin. Clusters that start from the same settings have the same id.
 - A client connects to the leader only when a call needs it. Until then, a node that follows it answers reads.
 - A node that cannot be connected to is reached through another one: see `relayed_links.py`.
 - A connection that is given up for its silence may still answer: see `suspected.py`.
+
+May know: endpoints, answers to STATUS, time as it is passed in, and a Wire; nothing of sockets, sessions or
+what the calls say.
 """
 
 import random
@@ -115,10 +120,10 @@ class LinkPool:
         self._next_request_id = 1
         self._near_due_at = 0.0  # when to ask the first endpoint again, if it does not serve
 
-    def inherit(self, former: LinkPool) -> None:
+    def inherit(self, old: LinkPool) -> None:
         """Takes the settings of the links that these replace, and the members that they knew."""
-        self.reads_near, self.program, self.key_file = former.reads_near, former.program, former.key_file
-        self._member_endpoints = former._member_endpoints
+        self.reads_near, self.program, self.key_file = old.reads_near, old.program, old.key_file
+        self._member_endpoints = old._member_endpoints
 
     # -- who is there ----------------------------------------------------------------------------------
 

@@ -1,6 +1,7 @@
-"""Ways to nodes that this client cannot connect to: channels through a node that it does reach.
+"""Tunnels to nodes that this client cannot connect to: channels through a node that it does reach.
 
-May know: links, calls, and time as it is passed in.
+Behind a load balancer, NAT or a forwarded port, the address that the leader advertises may be out of reach.
+So the client falls back on a relay, and multiplexes a connection to the leader inside the one that it has.
 
 - A *relayed link* is a link like any other, whose connection is a channel inside that of its *relay link*. So
   it is probed, judged and lost as the others are, and no retry needs a rule of its own.
@@ -8,6 +9,8 @@ May know: links, calls, and time as it is passed in.
   node of the right cluster answers there: an advertised address may mean something else on the client's
   machine.
 - An endpoint may be a load balancer. While no leader is found, a new connection may reach a better node.
+
+May know: links, calls, and time as it is passed in.
 """
 
 from collections.abc import Container, Iterator, Mapping
@@ -25,7 +28,7 @@ MAX_HANG_UPS: Final = 5
 
 
 class RelayedLinks:
-    """Owned by the links of one client."""
+    """Chooses between the direct way to a node and a relayed one. Owned by the pool."""
 
     def __init__(self, links: LinkPool) -> None:
         self._links = links

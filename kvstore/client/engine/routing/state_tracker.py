@@ -1,9 +1,10 @@
-"""The state of a client, of which its listeners and its log hear once for each outage.
+"""The connection state that a program sees: CONNECTED, SUSPENDED or LOST, as in ZooKeeper's clients.
 
-May know: terms, and time as it is passed in.
+Nodes go on naming a leader for a while after it has stopped serving, so a state that followed their word
+would flap. The remedy is hysteresis: once a call has failed under a leader, their word alone ends no outage.
+A served call does, or a new leader, or some time without a failure.
 
-Nodes go on naming a leader for a while after it has stopped serving. So once a call has failed under a
-leader, their word alone ends no outage. A served call does, or a new leader, or some time without a failure.
+So listeners and the log hear of each outage once. May know: terms, and time as it is passed in.
 """
 
 from collections import deque
@@ -19,7 +20,7 @@ REFUSED_SECONDS: Final = 3.0  # a node that hangs up for less time may only be b
 
 
 class StateTracker:
-    """Owned by the core."""
+    """Turns the fates of calls and links into changes of state. Owned by the core."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self.state = State.SUSPENDED

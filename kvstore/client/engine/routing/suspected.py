@@ -1,10 +1,12 @@
 """Connections that were given up for their silence, and stay open while the client searches for a leader.
 
-May know: links, calls, and time as it is passed in.
-
 A client cannot tell a slow node from a dead connection. So it gives up a silent connection early, takes its
 calls back, and connects again. But a slow node answers on the old connection long before a new handshake
-ends. The link then returns to the old connection, and the late answers count.
+ends. As in any unreliable failure detector, the verdict is therefore only a suspicion, which an answer
+revokes. The link then returns to the old connection, and the late answers count.
+
+A call is pending on one link at most: it returns with the connection only if it was sent nowhere else
+meanwhile. May know: links, calls, and time as it is passed in.
 """
 
 from copy import copy
@@ -28,7 +30,7 @@ class Suspect(NamedTuple):
 
 
 class SuspectedConnections:
-    """Owned by the links of one client. A link has at most one former connection, and none while READY."""
+    """Owned by the pool. A link has at most one suspected connection, and none while it is READY."""
 
     def __init__(self, links: LinkPool, wire: Wire) -> None:
         self._links = links
@@ -74,8 +76,8 @@ class SuspectedConnections:
         return list(link.pending.values())
 
     def resume_channel(self, link: Link, relay_link: Link, now: float) -> bool:
-        """Opens a relayed link with its former channel, if that passes through `relay_link`. A new channel
-        there would end the former one, and lose its answers. Returns whether it did."""
+        """Opens a relayed link with its suspected channel, if that passes through `relay_link`. A new channel
+        there would end the suspected one, and lose its answers. Returns whether it did."""
         suspect = self._of(link)
         if suspect is None or suspect.connection.outlet != relay_link.connection.number:
             return False
@@ -90,7 +92,7 @@ class SuspectedConnections:
         return True
 
     def is_answered(self, channel: int, link: Link, frame: bytes) -> bool:
-        """Tells whether a frame that `link` has carried is an answer in a former channel.
+        """Tells whether a frame that `link` has carried is an answer in a suspected channel.
 
         An empty frame ends the channel instead. Its node would drop all further frames of it.
         """
@@ -101,7 +103,7 @@ class SuspectedConnections:
         return is_inside and bool(frame)
 
     def close_if_overtaken(self, number: int) -> None:
-        """Closes a former connection that has finished its handshake later than its successor."""
+        """Closes a suspected connection that has finished its handshake later than its successor."""
         suspect = self.by_connection.get(number)
         if suspect is not None and suspect.link.connection.connected_at is not None:
             self.close(number)

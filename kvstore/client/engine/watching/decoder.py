@@ -1,5 +1,9 @@
 """Reads the messages that a node publishes to a subscriber, and notes which streams were heard.
 
+One connection carries many streams, so this demultiplexes them by topic. A *pulse* bundles the heartbeats of
+many streams in one message, and is unpacked into these here. A malformed message is counted and dropped. If
+it had events, the next sequence number shows the gap.
+
 May know: the formats of messages, subscribers and their streams, and time as it is passed in; no watch.
 """
 

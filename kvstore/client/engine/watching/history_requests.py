@@ -1,5 +1,11 @@
 """The calls that watches make: for pages of history, and for a node's status or a user's rights.
 
+After the loss of a node, all its watches need the history at once: a thundering herd. So a concurrency limit
+defers further pages, first in, first out.
+
+A watch may have moved on when its answer comes. So each call carries the watch's `attempt` as a generation
+number, and an answer to an earlier attempt never reaches the watch.
+
 May know: watches, calls, the core that sends them, and time as it is passed in; nothing of streams. What an
 answer means for its watch is decided in `manager.py`.
 """
@@ -25,7 +31,7 @@ POLLING_SECONDS: Final = 10.0  # how long a watch polls before it asks for a str
 
 
 class HistoryRequests:
-    """Owned by the watches of a client. Each call belongs to one attempt of its watch."""
+    """Owned by the manager. Each call belongs to one attempt of its watch."""
 
     def __init__(
         self,

@@ -1,9 +1,7 @@
 """Watches: each one reads the history first and then a stream, so that it misses nothing.
 
-May know: the topics of streams, the core's links, and time as it is passed in; no socket. This file takes
-each watch through its phases. `node_choice.py` chooses its node, `history_requests.py` makes its calls, and
-`stream_health.py` judges its stream. `decoder.py` reads what nodes publish, and `queues.py`
-queues what a consumer gets.
+A node publishes without waiting for its subscribers, and drops what they cannot take. So a watch is a
+catch-up subscription, like the Clone pattern of the ZeroMQ guide, and sequence numbers reveal each gap.
 
 A watch subscribes to a stream at a node, and waits for its first message. Then it asks the same node for the
 history, and continues with the stream where the history ended. It goes back to the history after a gap, a new
@@ -13,6 +11,11 @@ So a consumer gets each revision once and in order, even if the publishing node 
 history itself is compacted.
 
 If no node has room for the stream of an established watch, as after the loss of one, it polls the history.
+
+May know: the topics of streams, the core's links, and time as it is passed in; no socket. This file takes
+each watch through its phases. `node_choice.py` chooses its node, `history_requests.py` makes its calls, and
+`stream_health.py` judges its stream. `decoder.py` reads what nodes publish, and `queues.py` queues what a
+consumer gets.
 """
 
 from collections.abc import Callable

@@ -1,5 +1,9 @@
 """Chooses the node for a watch.
 
+Any member can serve a watch, and one may fail where another would not: each has its own room for streams, and
+its own length of history. So the choice is failover in the order of the client's endpoints, with slow nodes
+last. A watch is refused only when no other node that answers in time is left to try.
+
 May know: a watch's past nodes, the core's links, and time as it is passed in; nothing of streams or history.
 """
 

@@ -1,5 +1,9 @@
 """What the consumer of a watch gets: pages of history and messages of streams become batches in its queue.
 
+Pages and messages overlap, so whatever lies below the watch's `next_revision` is dropped as a duplicate. A
+slow consumer can put no back pressure on a stream that others share. So its queue is bounded, and a full
+watch ignores the stream, and reads the rest from the history later. Neither loses nor repeats an event.
+
 May know: watches, batches and pages; no node, no connection and no time. Whether a message continues a stream
 is decided in `manager.py`.
 """

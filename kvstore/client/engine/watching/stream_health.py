@@ -1,7 +1,11 @@
-"""Judges streams: whether one is silent or behind, and whether another node would do better.
+"""The failure detector of streams: whether one is silent or behind, and whether another node would do better.
 
-May know: subscribers, their streams, the health of links, and time as it is passed in; no watch. It only
-returns verdicts, on which `manager.py` acts.
+A watch cannot tell a range without changes from a dead node, so nodes send heartbeats, and a timeout on those
+finds the failure. A move costs a handshake. So a silent stream moves only if some node answers probes
+quickly, or after a long wait. A check that comes late blames no node, since the heartbeats may lie unread.
+
+It only returns verdicts, on which `manager.py` acts. May know: subscribers, their streams, the health of
+links, and time as it is passed in; no watch.
 """
 
 from enum import Enum
@@ -32,7 +36,7 @@ class StreamVerdict(Enum):
 
 
 class StreamHealth:
-    """Owned by the watches of a client."""
+    """Each check calls begin_check(), and then judge() for the suspects(). Owned by the manager."""
 
     def __init__(self, links: LinkPool, *, has_keys: bool) -> None:
         self._links = links

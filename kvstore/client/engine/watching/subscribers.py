@@ -1,10 +1,13 @@
 """The two ways to get a node's streams: a connection to its watch port, or a channel within its client link.
 
-May know: links, topics, and time as it is passed in; nothing of what a stream says.
+A watch must get its stream and its history from the same node, since sequence numbers are that node's own.
+But the advertised address of the watch port may lead elsewhere from this machine, or nowhere.
 
-The watch port is tried first. It is used only once the link's node has identified itself there, because the
-advertised address may lead elsewhere from this machine. Otherwise the watches use a channel, which reaches
-the link's own node even behind a load balancer. The watch port is then retried from time to time.
+So the port is tried first, and is used only once the link's node has identified itself there. The fallback is
+a tunnel: a channel, which reaches the link's own node even behind a load balancer. The watch port is then
+retried from time to time.
+
+May know: links, topics, and time as it is passed in; nothing of what a stream says.
 """
 
 from typing import Final, Protocol

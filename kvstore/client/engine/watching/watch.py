@@ -1,5 +1,11 @@
 """The state of watches: each watch with its queue, and the connections and streams that watches share.
 
+A program may have thousands of watches, so they are multiplexed: a `Subscriber` is one connection to a node,
+and a `Stream` one topic on it, which all watches of that range share.
+
+A watch must survive its node. So its cursor is `next_revision`, which means the same on every node: all
+wanted events below it were queued. Its `epoch` and `sequence` hold only for the present stream.
+
 May know: topics, batches and the core's links; no socket and no time. Which node a watch goes to is decided
 in `node_choice.py`.
 """
@@ -53,7 +59,7 @@ class WatchPhase(Enum):
 
 
 class Watch:
-    """One watched range. Owned by Watches; its consumer takes batches with Watches.take()."""
+    """One watched range. Owned by the manager; its consumer takes batches with WatchManager.take()."""
 
     def __init__(
         self,

@@ -1,12 +1,15 @@
 """The keys of one client: which one each connection uses, and what it means when a node refuses it.
 
-May know: key files, and the options and events of ZeroMQ for encrypted connections.
+Key rotation must not interrupt a running program, and CURVE's handshake does not say why it has failed. So a
+client has a key ring, and tries the keys before it blames them.
 
 - While the key of a cluster is replaced, its nodes listen with the old one or the new one. A connection tries
   each.
 - A node that wants another key hangs up. It also hangs up when it cuts connections for another reason. So a
   key is wrong only if a node hangs up again.
 - A program may run for years. So the key file is read again when a node refuses the keys that were in it.
+
+May know: key files, and the options and events of ZeroMQ for encrypted connections.
 """
 
 import os
@@ -71,7 +74,7 @@ def keys_of_copy(keys: ClientKeys | None) -> dict[str, Any]:
 
 
 class KeyRing:
-    """Owned by the connections of one client, which may have no keys."""
+    """Chooses the keys for each attempt to connect. Owned by the wire of a client, which may have none."""
 
     def __init__(self, keys: ClientKeys | None) -> None:
         self._keys = keys

@@ -1,8 +1,10 @@
-"""Looks up host names, so that libzmq gets only addresses.
+"""Asynchronous DNS resolution: looks up host names, so that libzmq gets only addresses.
 
-May know: sockets and the look-up of names; nothing of what is sent. If libzmq looked a name up itself, all of
-its sockets would stand still meanwhile. The look-up is loaded with the first endpoint that has a name. It
-would take a good part of a short command's time.
+If libzmq looked a name up itself, all of its sockets would stand still meanwhile. Here, a slow name delays
+only its own connections. Members' names are prefetched, since the name server may fail together with a node.
+
+The look-up is loaded with the first endpoint that has a name. It would take a good part of a short command's
+time. May know: sockets and the look-up of names; nothing of what is sent.
 """
 
 import re
@@ -18,7 +20,7 @@ _WITHOUT_NAME: Final = re.compile(r"ipc:|tcp://(\[|[0-9.]+:)")
 
 
 class HostResolver:
-    """The connections to named hosts that are not established yet. Owned by Connections."""
+    """The connections to named hosts that are not established yet. Owned by the wire."""
 
     def __init__(self, on_descriptor: Callable[[int, bool], None]) -> None:
         self._on_descriptor = on_descriptor

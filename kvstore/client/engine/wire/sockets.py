@@ -1,13 +1,17 @@
 """The client's ZeroMQ sockets. They move bytes, and report the beginning and the end of connections.
 
-May know: ZeroMQ; nothing of what the bytes say. One thread at a time uses them, and nothing here blocks.
+ZeroMQ hides connections, but failover has to know of them. So each connection has a socket of its own, with a
+socket monitor that reports its events.
 
-The descriptor of a ZeroMQ socket signals only changes. So after a socket was sent to or received from, it
-must be drained before anybody waits for its descriptor again. Such a socket is called touched.
+The descriptor of a ZeroMQ socket is edge-triggered: it signals only changes. So after a socket was sent to or
+received from, it must be drained before anybody waits for its descriptor again. Such a socket is called
+touched.
 
 A program may leave its client alone for months. So libzmq makes one attempt to connect, and only drain()
 makes further ones. Each attempt adds reports to a monitor, and a full monitor stops libzmq's I/O thread,
 which all clients of the process share.
+
+May know: ZeroMQ; nothing of what the bytes say. One thread at a time uses them, and nothing here blocks.
 """
 
 import os
@@ -121,7 +125,7 @@ class PrivateWire(Protocol):
 
 
 class _MonitoredSocket:
-    """One socket with its monitor. Owned by Connections."""
+    """One socket with its monitor. Owned by the wire."""
 
     __slots__ = (
         "__weakref__",

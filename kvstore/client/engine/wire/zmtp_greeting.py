@@ -1,8 +1,10 @@
-"""Learns whether a node wants keys, from the greeting with which each connection begins.
+"""Learns whether a node wants keys, from the greeting with which each connection of ZeroMQ begins.
 
-May know: plain sockets, and the greeting of ZMTP 3 (rfc.zeromq.org/spec/23). If only one of a node and its
-client has keys, the first that sees the greeting of the other hangs up, and only that one knows why. Usually
-this is the node.
+If only one of a node and its client has keys, the first that sees the greeting of the other hangs up, and
+only that one knows why. Usually this is the node. So the client reads the node's security mechanism over a
+plain socket, as one reads a server's banner. It names no mechanism itself, and sends no key.
+
+May know: plain sockets, and the greeting of ZMTP 3 (rfc.zeromq.org/spec/23).
 """
 
 import errno
