@@ -22,6 +22,7 @@ from actors.connection_permissions import AskLater, Guard
 from actors.drop_counters import Counters
 from actors.errors import EndpointUnusable
 from actors.transport import PEER_PORT, TransportLimits, is_subscription
+lazy from actors.outflow import Outflow
 
 _MAX_WAITING = 1000  # frames that the guard cannot judge yet; then the oldest is lost
 
@@ -239,6 +240,30 @@ class MemoryTransport:
         if found.kind == "client":
             return sum(client.endpoint == found.endpoint for client in self._network._clients.values())
         return len(set().union(*found.subscriptions.values()))
+
+    # Connections in memory have no routing id, address or send queue, and nobody notices their end.
+
+    def track_origins(self, port: str) -> None:
+        pass
+
+    def refuse_routing_ids_with(self, port: str, payload: bytes | Callable[[bytes], bytes]) -> None:
+        pass
+
+    def is_open(self, port: str, connection: bytes) -> bool:
+        return True
+
+    def address_of(self, port: str, connection: bytes) -> str:
+        return ""
+
+    def update_outflow(self, port: str, connection: bytes, outflow: Outflow) -> None:
+        outflow.update(None)
+
+    def cut_if_stuck(self, port: str, connection: bytes, outflow: Outflow) -> None:
+        pass
+
+    def send_tracked(self, port: str, connection: bytes, payload: bytes) -> Callable[[], bool]:
+        self.send_frame(port, connection, payload)
+        return lambda: True
 
     def wait(self, timeout_seconds: float | None) -> None:
         if timeout_seconds == 0.0 or self.mail or self.ready_ports or self.peer_changes:

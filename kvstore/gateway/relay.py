@@ -63,6 +63,7 @@ class Relay:
         relays_to: Callable[[str], bool],
         knows: Callable[[str], bool],
         count_refused: Callable[[int, int], None],
+        on_own_reply: Callable[[bytes, bytes], None],
     ) -> None:
         """`incarnation` is random for each start, so that no answer for a former run finds a channel.
 
@@ -84,7 +85,7 @@ class Relay:
         self._bytes_of: Counter[int] = Counter()  # the same, by owner
         self.watch_frames: list[tuple[bytes, int, bytes]] = []  # for the applier, until hand_over()
         # A channel that this node opens for a client has an envelope in its name, which no other may have.
-        self.on_own_reply: Callable[[bytes, bytes], None] = lambda name, payload: None
+        self._on_own_reply = on_own_reply
 
     def __len__(self) -> int:
         return len(self._open)
@@ -189,7 +190,7 @@ class Relay:
             self._end(channel)
 
     def _reply(self, connection: bytes, payload: bytes) -> None:
-        send = self.on_own_reply if has_envelope(connection) else self._connections.send
+        send = self._on_own_reply if has_envelope(connection) else self._connections.send
         send(connection, payload)
 
     def _confirm(self, channel: _Channel, taken: int) -> None:

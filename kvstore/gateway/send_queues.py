@@ -7,10 +7,12 @@ used up, and a client that reads is served by a full node, too. `unread_replies.
 Refusals take memory, too. With the last memory, a connection that takes nothing is therefore ended.
 """
 
+from collections.abc import Callable
 from typing import Final
 
+from actors.transport import ServerTransport
 from kvstore.gateway.callers import Caller
-from kvstore.gateway.overview import Sources
+from kvstore.gateway.dependencies import Process
 
 ALWAYS_BYTES: Final = 16 << 10  # may wait whatever the memory, and without a question to the kernel
 REFUSAL_BYTES: Final = 256  # refusing a reply up to this size would save nothing
@@ -22,24 +24,36 @@ LAST_BYTES: Final = 16 << 20  # above the floor, so that the clients that read k
 _SHARES: Final = 4
 
 
-def may_queue(sources: Sources, caller: Caller, size_bytes: int, *, held_bytes: int = 0) -> bool:
-    """`held_bytes` are those of replies for this connection that wait elsewhere."""
-    outflow = caller.outflow
-    if outflow.waiting_bytes + size_bytes > ALWAYS_BYTES:
-        sources.update_outflow(caller.connection, outflow)
-    own_bytes = outflow.waiting_bytes + held_bytes
-    if own_bytes + size_bytes <= ALWAYS_BYTES or size_bytes <= REFUSAL_BYTES:
-        return True
-    return sources.has_memory_for(
-        size_bytes, FLOOR_BYTES + _SHARES * own_bytes if own_bytes else LONE_FLOOR_BYTES
-    )
+class SendQueues:
+    """The transport's queues to the clients of one gateway."""
 
+    def __init__(self, transport: ServerTransport, port: str, process: Process) -> None:
+        self._transport, self._port, self._process = transport, port, process
 
-def note_queued(sources: Sources, caller: Caller, size_bytes: int) -> None:
-    """Counts a reply. One that a full queue has dropped must not be counted, since it would never leave."""
-    outflow = caller.outflow
-    outflow.waiting_bytes += size_bytes
-    if outflow.waiting_bytes > ALWAYS_BYTES:
-        sources.update_outflow(caller.connection, outflow)
-        if outflow.waiting_bytes - size_bytes > ALWAYS_BYTES and not sources.has_memory_for(0, LAST_BYTES):
-            sources.cut_if_stuck(caller.connection, outflow)
+    def has_memory_for(self, size_bytes: int, floor_bytes: int = 0) -> bool:
+        """Whether a reply fits while `floor_bytes` stay free. The default is the floor for large ones."""
+        return self._process.has_memory_for(size_bytes, floor_bytes)
+
+    def may_queue(self, caller: Caller, size_bytes: int, *, held_bytes: int = 0) -> bool:
+        """`held_bytes` are those of replies for this connection that wait elsewhere."""
+        outflow = caller.outflow
+        if outflow.waiting_bytes + size_bytes > ALWAYS_BYTES:
+            self._transport.update_outflow(self._port, caller.connection, outflow)
+        own_bytes = outflow.waiting_bytes + held_bytes
+        if own_bytes + size_bytes <= ALWAYS_BYTES or size_bytes <= REFUSAL_BYTES:
+            return True
+        floor_bytes = FLOOR_BYTES + _SHARES * own_bytes if own_bytes else LONE_FLOOR_BYTES
+        return self.has_memory_for(size_bytes, floor_bytes)
+
+    def note_queued(self, caller: Caller, size_bytes: int) -> None:
+        """Counts a reply. One that a full queue has dropped must not be counted: it would never leave."""
+        outflow = caller.outflow
+        outflow.waiting_bytes += size_bytes
+        if outflow.waiting_bytes > ALWAYS_BYTES:
+            self._transport.update_outflow(self._port, caller.connection, outflow)
+            if outflow.waiting_bytes - size_bytes > ALWAYS_BYTES and not self.has_memory_for(0, LAST_BYTES):
+                self._transport.cut_if_stuck(self._port, caller.connection, outflow)
+
+    def send_tracked(self, connection: bytes, payload: bytes) -> Callable[[], bool]:
+        """Sends a reply, and returns a test of whether it has left the queue."""
+        return self._transport.send_tracked(self._port, connection, payload)

@@ -14,12 +14,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from actors import System, Transport
 from actors.connection_permissions import EVERYTHING, AskLater, DetailedGuard, Extent, KeyPair
 from actors.transport import PEER_PORT
-from kvstore.gateway.allowed_public_keys import KnownKeys
+from kvstore.gateway.allowed_public_keys import KeyInDoubt, KnownKeys
 from kvstore.gateway.audit import RefusalLog, origin
 from kvstore.gateway.overview import OBSERVER_NUMBER
 from kvstore.protocol.users import Right
+from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.system.key_files import ClusterKeys, key_text
 from kvstore.watch.rights import may_subscribe
 
@@ -39,15 +41,20 @@ class NodeGuard(DetailedGuard):
         # This process has heard of every key that was added before this time.
         self._current_at = -math.inf
         self._asked_at: float | None = None  # when the gateway was asked; None: no answer is due
-        self.ask_gateway: Callable[[], None] = lambda: None  # leads to a call of note_current()
-        self.judge_again: Callable[[], None] = lambda: None  # the transport's method
-        self.judge_waiting: Callable[[], None] = lambda: None  # the transport's method
+        # The guard outlives these: a node with seeds makes new ones for each phase. None between phases.
+        self._transport: Transport | None = None
+        self._system: System | None = None
+        self._machine: StoreMachine | None = None  # also None while the node waits for a cluster
         # Called with the keys of a changed key file before the node uses them, in the thread that reads it.
         self.followers: list[Callable[[ClusterKeys], None]] = []
-        # Tells whether the user with this number has a right. Set where the publisher is.
-        self.may: Callable[[int, Right], bool] = lambda number, right: False
-        # Returns the rights by which `may` judges topics. Also set where the publisher is.
-        self.extent_of: Callable[[int], Extent] = lambda number: frozenset()
+
+    def attach(self, system: System, transport: Transport, machine: StoreMachine | None) -> None:
+        """Begins a phase. The transport was made with this guard, so the constructor cannot be given it."""
+        self._system, self._transport, self._machine = system, transport, machine
+
+    def _judge_again(self) -> None:
+        if self._transport is not None:
+            self._transport.judge_again()
 
     def follow_users(self, known: KnownKeys) -> None:
         """Take the keys of all users. Their rights may have changed, too."""
@@ -58,26 +65,26 @@ class NodeGuard(DetailedGuard):
         for (number, *_), owner in zip(known.keys, known.owners):
             by_owner.setdefault(owner, []).append(number)
         self._keys_of_owner = {number: numbers for numbers in by_owner.values() for number in numbers}
-        self.judge_again()
+        self._judge_again()
 
-    def forget_users(self) -> None:
+    def detach(self) -> None:
         """The node begins again, maybe with other data. Nothing here may keep the earlier store alive."""
         self._users, self._keys_of_owner = {}, {}
         self._current_at, self._asked_at = -math.inf, None
-        self.may, self.extent_of = lambda number, right: False, lambda number: frozenset()
-        self.ask_gateway = self.judge_again = self.judge_waiting = lambda: None
+        self._system = self._transport = self._machine = None
 
     def note_current(self) -> None:
         """The gateway has passed on every key that was added before it was asked."""
         if self._asked_at is not None:
             self._current_at, self._asked_at = self._asked_at, None
-            self.judge_waiting()
+            if self._transport is not None:
+                self._transport.judge_waiting()
 
     def change_keys(self, keys: ClusterKeys) -> None:
         """Take the keys of a changed key file."""
         self.keys = keys
         self._trusted = _trusted_by(keys)
-        self.judge_again()
+        self._judge_again()
 
     # What the transport asks.
 
@@ -111,9 +118,17 @@ class NodeGuard(DetailedGuard):
         if number is None and asked_at > self._current_at:
             if self._asked_at is None:
                 self._asked_at = time.monotonic()
-                self.ask_gateway()
+                if self._system is not None:
+                    self._system.post("gateway", KeyInDoubt())  # leads to a call of note_current()
             raise AskLater
         return number
+
+    def may(self, number: int, right: Right) -> bool:
+        return self._machine is not None and self._machine.users.may(number, right)
+
+    def extent_of(self, number: int) -> Extent:
+        """Returns the rights by which `may` judges topics."""
+        return frozenset() if self._machine is None else self._machine.users.readable_by(number)
 
     def may_subscribe(self, number: int, topic: bytes) -> bool:
         return number == EVERYTHING or may_subscribe(topic, partial(self.may, number))

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from actors import Actor, Address, System, Transport
-from kvstore.gateway.allowed_public_keys import KeyInDoubt
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
+from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.system.key_files import ClusterKeys, KeyFileUnusable, key_text, read_cluster_keys
 
 log = logging.getLogger("assent.node")
@@ -80,11 +80,16 @@ class KeyFileWatch(Actor):
         return True
 
 
-def join_guard(guard: NodeGuard | None, system: System, transport: Transport, settings: NodeSettings) -> None:
-    """Connects the guard of a transport, if there is one, with transport, gateway and key file."""
+def join_guard(
+    guard: NodeGuard | None,
+    system: System,
+    transport: Transport,
+    settings: NodeSettings,
+    machine: StoreMachine | None = None,
+) -> None:
+    """Connects the guard of a transport, if there is one, with transport, gateway, users and key file."""
     if guard is not None:
-        guard.judge_again, guard.judge_waiting = transport.judge_again, transport.judge_waiting
-        guard.ask_gateway = lambda: system.post("gateway", KeyInDoubt())
+        guard.attach(system, transport, machine)
         if settings.keys is not None:
             system.add(KeyFileWatch(settings.keys, guard, system.post))
 

@@ -1,13 +1,17 @@
 """Decides what the store does when memory is short: sweep faster, make entries wait, or make room."""
 
+import logging
 from collections.abc import Callable
 
 from kvstore.gateway.alarms.memory_alarm import reserve_of, warning_of
+from kvstore.gateway.alarms.space_alarm import SpaceAlarm
 from kvstore.process.heap import Heap
 from kvstore.process.memory import drop_spare_objects
-from kvstore.process.memory_limit import Memory
+from kvstore.process.memory_limit import MemoryGauge
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.applier.snapshots import SnapshotExchange
+
+log = logging.getLogger("assent.node")
 
 # In little memory, a large debt of sweeping is multiplied: a sweep may pass many changes that free nothing.
 LARGE_DEBT = 16 << 10
@@ -17,11 +21,18 @@ MIN_DROPPED_BYTES = 1 << 20  # a smaller store makes no room for a snapshot
 
 
 class MemoryPolicy:
-    """Owned by the applier."""
+    """Owned by the applier. It is also the compactor's MemoryPressure."""
 
-    def __init__(self, machine: StoreMachine, now: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        machine: StoreMachine,
+        now: Callable[[], float],
+        gauge: MemoryGauge | None,
+        space_alarm: SpaceAlarm,
+    ) -> None:
         self._store, self._now = machine, now
-        self.read: Callable[[], Memory] | None = None  # None: memory is never short
+        self._gauge = gauge  # None: memory is never short
+        self.filled_nodes = space_alarm.filled_nodes
         self.heap = Heap()
         self.is_store_dropped = False  # it has made room for the snapshot that is being restored
         self._dropped_bytes = 0  # its size before that
@@ -68,7 +79,7 @@ class MemoryPolicy:
         return self.heap.step(self._store.stored_bytes, is_freeing=is_freeing) or is_freeing
 
     def _has_less_than(self, wanted_bytes_of: Callable[[int], int]) -> bool:
-        memory = None if self.read is None else self.read()
+        memory = None if self._gauge is None else self._gauge.read()
         return memory is not None and memory.free_bytes < wanted_bytes_of(memory.most_bytes)
 
     def _has_last_memory(self) -> bool:
@@ -76,3 +87,7 @@ class MemoryPolicy:
 
     def is_low(self) -> bool:
         return self._has_less_than(warning_of)
+
+    def note_early_compaction(self, revision: int, full: list[str]) -> None:
+        reason = f"deletes need memory, and that of {', '.join(full)} is full. Kept paths keep their history"
+        log.warning("event=history_dropped before_revision=%d reason=%r", revision, reason)

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from actors.transport import ONE_LEFT
 from kvstore.base.codes import LIMIT_TEXT
 from kvstore.gateway.watchers import Watchers
-from kvstore.node.watch_channels import Port, is_channel
 from kvstore.protocol.watch import is_pulse_topic
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
@@ -15,25 +14,21 @@ SWEEP_SECONDS = 1.0  # between two looks for watchers that have gone
 
 
 class WatchAdmission:
-    """Owned by the applier. A watcher is at the watch `port`, or is one of the `channels`."""
+    """Owned by the WatchChannels, which know whether a watcher `is_open`, and its address."""
 
     def __init__(
-        self, machine: StoreMachine, port: Port, publish: Callable[[list[Frame]], None], *, has_keys: bool
+        self,
+        machine: StoreMachine,
+        publish: Callable[[list[Frame]], None],
+        is_open: Callable[[bytes], bool],
+        address_of: Callable[[bytes], str],
+        *,
+        has_keys: bool,
     ) -> None:
         self._store, self._publish = machine, publish
-        self.port, self.channels = port, Port()
         self._sweep_at = 0.0
         user_of = self._user_of if has_keys else None
-        self.watchers = Watchers(
-            WATCH_LIMITS, limits_of, user_of, self.watches_allowed, self._is_open, self._address_of
-        )
-        machine.watch_hub.pulsed_topics = self.watchers.pulsed_topics
-
-    def _is_open(self, name: bytes) -> bool:
-        return (self.channels if is_channel(name) else self.port).is_open(name)
-
-    def _address_of(self, name: bytes) -> str:
-        return (self.channels if is_channel(name) else self.port).address_of(name)
+        self.watchers = Watchers(WATCH_LIMITS, limits_of, user_of, self.watches_allowed, is_open, address_of)
 
     def _user_of(self, key_number: int) -> tuple[int, str]:
         rights = self._store.users.rights_of(key_number)

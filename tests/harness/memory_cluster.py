@@ -23,6 +23,7 @@ from raft.core.core import Core
 from raft.core.ready import Right, Role
 from raft.fence_mark import MemoryFence
 from raft.storage import MemoryStorage
+from tests.harness.fake_dependencies import simulated_platform
 
 DATE = 1_800_000_000.0
 STEP_SECONDS = 0.005
@@ -112,7 +113,8 @@ class MemoryCluster:
             unix_time=(lambda: self.dates.get(name, DATE) + self.clock.now())
             if self._records_history
             else None,
-            rng=random.Random(self.rng.getrandbits(64)),
+            rng=(rng := random.Random(self.rng.getrandbits(64))),
+            platform=simulated_platform(rng, self.gauges.get(name)),
             origin=Origin(
                 self.cluster_ids[name],
                 self.storage_ids[name],
@@ -123,7 +125,6 @@ class MemoryCluster:
             ),
             fence=self.fences[name],
             guard=guard,
-            gauge=self.gauges.get(name),
         )
 
     def crash(self, name: str) -> None:

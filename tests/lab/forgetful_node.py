@@ -2,15 +2,15 @@
 serves its past while it replays its log."""
 
 from kvstore.cli import main
-from kvstore.node.store_applier import StoreApplier
+from kvstore.node.store_replication import StoreReplication
 from kvstore.state_machine.lease_clock import LeaseClock
 
 if __name__ == "__main__":
     for owner, name in (
         (LeaseClock, "leave_out"),
         (LeaseClock, "begin_grace"),
-        (StoreApplier, "hide_past_until"),
+        (StoreReplication, "past_end"),
     ):
         assert hasattr(owner, name), f"{owner.__name__} has no {name} any more"
-        setattr(owner, name, lambda *_: None)
+        setattr(owner, name, lambda *_: 0)
     main()

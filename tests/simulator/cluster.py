@@ -20,7 +20,6 @@ from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import Origin, origin_of
 from kvstore.node.node import LIMITS
 from kvstore.node.store_applier import StoreApplier
-from kvstore.node.watch_channels import Port
 from kvstore.node.wiring import build_system
 from kvstore.protocol.admin import join_address
 from kvstore.state_machine.state_machine import StoreMachine
@@ -29,6 +28,7 @@ from raft.core import Core, Role
 from raft.disk.data_directory import DataDirectory
 from raft.replication.replication_actor import ReplicationActor
 from raft.storage import Storage, StorageFailed
+from tests.harness.fake_dependencies import simulated_platform
 from tests.simulator.bounds import bound_store, bounds_of
 from tests.simulator.clocks import NodeClock, Schedule
 from tests.simulator.disk import HostileDisk, directory_of
@@ -239,7 +239,8 @@ class Cluster:
             transport=transport,
             clock=node.clock,
             unix_time=partial(self.date_of, node),
-            rng=Random(node.rng.getrandbits(64)),
+            rng=(rng := Random(node.rng.getrandbits(64))),
+            platform=simulated_platform(rng),
             origin=origin,
             fence=directory.fence(),
             guard=guard,
@@ -248,8 +249,6 @@ class Cluster:
         gateway, replication, applier = actors["gateway"], actors["replication"], actors["applier"]
         assert isinstance(gateway, GatewayActor) and isinstance(applier, StoreApplier)
         assert isinstance(replication, ReplicationActor)
-        if guard is None:
-            applier._admission.port = Port(transport.has_subscriber)
         node.core, node.applier, node.gateway = replication._core, applier, gateway
         node.core.config = bounds_of(node.core.config, swarm)
         node.witness = Witness(self.ledger, node.data, node.core, self.trace)

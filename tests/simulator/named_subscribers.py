@@ -4,6 +4,7 @@ A node sends pulses only to a connection that it knows by name.
 """
 
 from actors.memory_transport import MemoryFrame, MemoryTransport, _Port
+from raft.applier.applier_actor import WATCH_PORT
 
 
 class NamingTransport(MemoryTransport):
@@ -11,8 +12,8 @@ class NamingTransport(MemoryTransport):
 
     _subscriber = b""  # whose frame is arriving; empty: nobody's
 
-    def has_subscriber(self, connection: bytes) -> bool:
-        return connection.decode() in self._network._subscribers
+    def is_open(self, port: str, connection: bytes) -> bool:
+        return port != WATCH_PORT or connection.decode() in self._network._subscribers
 
     def _arrive_from_subscriber(self, port: _Port, frame: MemoryFrame, asked_at: float) -> None:
         self._subscriber = frame.source.encode()

@@ -7,6 +7,7 @@ from kvstore.gateway.alarms.alarm_list import Alarms
 from kvstore.gateway.alarms.memory_alarm import MemoryJudge, MemoryNotice
 from kvstore.gateway.alarms.space_alarm import CrowdedNotice, SpaceAlarm, SpaceNotice
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
+from kvstore.gateway.dependencies import Dependencies
 from kvstore.gateway.overview import Overview
 from kvstore.protocol.remedies import AlarmCause
 from raft.actor_messages import SpaceChanged, StateSize
@@ -25,6 +26,7 @@ class Monitor:
         space_alarm: SpaceAlarm,
         overview: Overview,
         membership: MembershipRequests,
+        dependencies: Dependencies,
         *,
         member_causes: Callable[[float], Iterable[AlarmCause]],
         is_fenced: Callable[[], bool],
@@ -35,6 +37,7 @@ class Monitor:
         self._space_alarm = space_alarm
         self._overview = overview
         self._membership = membership
+        self._dependencies = dependencies
         self._member_causes = member_causes
         self._is_fenced = is_fenced
         self._tell = tell
@@ -54,7 +57,7 @@ class Monitor:
 
     def _tell_space(self) -> None:
         self._tell(self._space_alarm.take_notice())
-        self._overview.sources.let_fall_behind(self._space_alarm.may_fall_behind())
+        self._dependencies.replication.let_fall_behind(self._space_alarm.may_fall_behind())
 
     def on_state_size(self, message: StateSize) -> None:
         self._space_alarm.note_size(message)
@@ -67,9 +70,9 @@ class Monitor:
             self._judge_memory(repeats=False)
 
     def _judge_memory(self, *, repeats: bool) -> None:
-        if (memory := self._overview.sources.memory) is None:
+        if (memory := self._dependencies.process.memory_use()) is None:
             return
-        notice = self._memory_judge.judge(*memory())
+        notice = self._memory_judge.judge(*memory)
         if self._is_fenced():  # the others go on without this node
             notice = MemoryNotice(is_low=False, is_full=False)
         if notice != self._memory_notice or (repeats and (notice.is_low or notice.is_full)):
@@ -86,7 +89,7 @@ class Monitor:
         yield from self._member_causes(now)
         yield from self._space_alarm.causes()
         yield from self._overview.causes(now)
-        for causes in self._overview.sources.causes:
+        for causes in self._dependencies.alarm_sources:
             yield from causes(self._membership.configuration)
 
     def fresh_alarms(self) -> Alarms:

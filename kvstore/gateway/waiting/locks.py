@@ -13,12 +13,11 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.base.codes import LIMIT_TEXT, PLACE, TURN
+from kvstore.gateway.dependencies import Applier
 from kvstore.gateway.json.operations import TIMEOUT_SECONDS
-from kvstore.gateway.overview import Sources
 from kvstore.gateway.pending_requests import Look, PendingFrame
 from kvstore.gateway.refusals import Cause
 from kvstore.gateway.replies import Replies
-from kvstore.gateway.waiting.lists import Lines
 from kvstore.gateway.waiting.room import Waiter, WaitingRoom
 from kvstore.protocol.command_decoding import decode_read
 from kvstore.protocol.fields import KIND
@@ -74,19 +73,15 @@ class Turns(WaitingRoom[_Contender]):
 
     def __init__(
         self,
-        sources: Sources,
+        applier: Applier,
         replies: Replies,
         read: Callable[[PendingFrame, list[bytes], float], None],
         reschedule: Callable[[], None],
         now: Callable[[], float],
     ) -> None:
-        super().__init__(sources, replies, read, reschedule)
+        super().__init__(applier, replies, read, reschedule)
         self._now = now
-
-    @property
-    def _lines(self) -> Lines:
-        assert self._sources.lines is not None, "no request is admitted without them"
-        return self._sources.lines
+        self._lines = applier.lines
 
     def take_all(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         """Takes a frame of kind WAIT. Its requests are answered one by one, in any order."""
@@ -123,8 +118,7 @@ class Turns(WaitingRoom[_Contender]):
         self.plan()
 
     def tend(self, cause: Cause | None, *, is_leader: bool = False) -> None:
-        if self._sources.lines is not None:
-            self._lines.sweep()
+        self._lines.sweep()
         super().tend(cause, is_leader=is_leader)
 
     def _on_result(self, waiter: _Contender, result: bytes) -> None:

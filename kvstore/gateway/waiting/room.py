@@ -15,7 +15,7 @@ from typing import ClassVar, Final
 
 from actors.reserve import has_room
 from kvstore.gateway.callers import Caller, Tenant
-from kvstore.gateway.overview import Sources
+from kvstore.gateway.dependencies import Applier
 from kvstore.gateway.pending_requests import PendingFrame
 from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
 from kvstore.gateway.replies import Replies
@@ -26,6 +26,11 @@ KEY_BYTES: Final = 256  # of a key count as one more waiter
 MAX_TIMEOUTS: Final = 256  # handled in one turn
 STEP_SECONDS: Final = 0.25  # deadlines are rounded up to this, so that many waiters share one
 FINE_SECONDS: Final = 1 / 64  # likewise, the times of delayed jobs
+
+
+@dataclass(slots=True)
+class WaitersWoken:
+    """applier to gateway: the wait list or the lines have woken some requests."""
 
 
 @dataclass(slots=True, eq=False)
@@ -51,13 +56,13 @@ class WaitingRoom[Waiting: Waiter](ABC):
 
     def __init__(
         self,
-        sources: Sources,
+        applier: Applier,
         replies: Replies,
         read: Callable[[PendingFrame, list[bytes], float], None],
         reschedule: Callable[[], None],
     ) -> None:
         """`reschedule` is called when `due_at` has become earlier."""
-        self._sources = sources
+        self._applier = applier
         self._replies = replies
         self._read = read
         self._reschedule = reschedule
@@ -129,8 +134,8 @@ class WaitingRoom[Waiting: Waiter](ABC):
 
     def tend(self, cause: Cause | None, *, is_leader: bool = False) -> None:
         """Forgets askers that have gone. Refuses all others if there is a cause, or the node is cut off."""
-        wait_list = None if is_leader else self._sources.wait_list  # its flag may predate the election
-        if cause is None and wait_list is not None and wait_list.may_miss_changes:
+        # On a leader, the flag may predate the election.
+        if cause is None and not is_leader and self._applier.wait_list.may_miss_changes:
             cause = CAUSES[Reason.NO_LEADER]
         for connection in [each for each in self._by_connection if not self._replies.is_open(each)]:
             for waiter in list(self._by_connection[connection]):
@@ -144,7 +149,7 @@ class WaitingRoom[Waiting: Waiter](ABC):
         frame, weight = waiter.frame, waiter.weight
         tenant = waiter.tenant = frame.caller.tenant
         held = self._weight_of[tenant]
-        if 0 < (most := self._sources.watches_allowed(tenant.number)) <= held:
+        if 0 < (most := self._applier.watches_allowed(tenant.number)) <= held:
             return limit_cause(Bound("user_watches", tenant.title, held, most, tenant.title, held))
         if not has_room(held + weight, self._weight + weight, self.most_waiters):
             return self.too_many

@@ -15,6 +15,7 @@ from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.wiring import build_system
 from raft.disk.data_directory import DataDirectory
 from raft.storage import StorageError, StorageFailed
+from tests.harness.fake_dependencies import simulated_platform
 from tests.simulator.clocks import NodeClock
 from tests.simulator.cluster import DATE, TURN_SECONDS
 from tests.simulator.disk import HostileDisk
@@ -107,7 +108,8 @@ class Machine:
             directory.open_log(segment_bytes=SEGMENT_BYTES),
             transport=transport,
             clock=self._clock,
-            rng=Random(self.rng.getrandbits(64)),
+            rng=(rng := Random(self.rng.getrandbits(64))),
+            platform=simulated_platform(rng),
             origin=replace(found, seeding=seeding, rejoin=self._loop.rejoin),
             fence=directory.fence(),
             unix_time=self._unix_time,

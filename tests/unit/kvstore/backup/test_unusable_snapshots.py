@@ -15,7 +15,6 @@ from kvstore.backup.salvage import salvage
 from kvstore.cli import cli, exit_codes
 from kvstore.client.errors import SnapshotOfLaterVersion
 from kvstore.node.config.settings import derive_cluster_id
-from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
@@ -27,6 +26,7 @@ from raft.snapshot_actor_messages import (
     SnapshotRestored,
 )
 from raft.storage import UnknownFormat
+from tests.harness.fake_dependencies import lone_applier
 from tests.unit.kvstore.backup.damaged import (
     DAMAGES,
     ENTRIES,
@@ -255,7 +255,7 @@ def test_a_damaged_file_is_said_to_be_damaged_where_it_is(tmp_path: Path, place:
 def receive(home: Path, content: bytes) -> list[SnapshotRestored]:
     """An applier that is given this as the snapshot which its leader has sent."""
     machine = StoreMachine(WatchHub(1))
-    applier = StoreApplier(machine, snapshots=home / "wal")
+    applier = lone_applier(machine, snapshots=home / "wal")
     world = Surroundings(applier)
     world.tell(RestoreSnapshot(AT, len(content), 2))
     for message in world.take(InstalledSliceWanted):

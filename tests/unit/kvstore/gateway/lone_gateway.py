@@ -7,16 +7,13 @@ import msgpack
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.cluster.peers import Announce
 from kvstore.gateway.connections import CLIENT_PORT
-from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.protocol import Refusal, Results
 from raft import Configuration
 from raft.actor_messages import MembershipChanged, RoleChanged
+from tests.harness.fake_dependencies import lone_gateway
 from tests.unit.raft.lone_actor import Surroundings
 
-ANNOUNCE = Announce("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3", 7)
-ABOUT: dict[str, Any] = {"announce": ANNOUNCE, "storage_id": 5, "about": {}}
 WEB = 12  # the number of a user's key
 KNOWN = KnownKeys(9, [(WEB, "web/host-a", bytes(32))], [(11, "web")], [11])
 MEMBERS = MembershipChanged(1, Configuration({"a", "b"}).encode(), True, False)
@@ -42,7 +39,7 @@ class Node:
 
     def __init__(self, *, known: KnownKeys | None = KNOWN, has_guard: bool = True) -> None:
         self.guard = NotingGuard()
-        gateway = GatewayActor("a", vitals=dict, guard=self.guard if has_guard else None, **ABOUT)
+        gateway = lone_gateway(guard=self.guard if has_guard else None)
         self.around = Surroundings(gateway)
         self.around.start()
         self.around.tell(MEMBERS, LEADS, *([known] if known else []))

@@ -5,12 +5,11 @@ from dataclasses import replace
 import pytest
 
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.cluster.gossip import GossipSettings
-from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.gateway.ignored_users import SETTLE_SECONDS, are_for_keys
 from kvstore.node.config.settings import load_settings
 from kvstore.protocol.users import User, UserKey
-from tests.unit.kvstore.gateway.lone_gateway import ABOUT, LEADS, MEMBERS
+from tests.harness.fake_dependencies import lone_gateway
+from tests.unit.kvstore.gateway.lone_gateway import LEADS, MEMBERS
 from tests.unit.kvstore.node.least_settings import ENOUGH
 from tests.unit.raft.lone_actor import Surroundings
 
@@ -20,8 +19,7 @@ WEB = User("web", 2, (), (), (), b"")
 
 def is_told(*needs_keys, is_exposed=True):
     """Each state of the users lasts for half of the time to settle."""
-    gossip = GossipSettings(is_proxy_exposed=is_exposed)
-    around = Surroundings(gateway := GatewayActor("a", vitals=dict, gossip=gossip, **ABOUT))
+    around = Surroundings(gateway := lone_gateway(is_proxy_exposed=is_exposed))
     around.start()
     around.tell(MEMBERS, LEADS)
     for each in needs_keys:

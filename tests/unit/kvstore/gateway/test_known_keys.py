@@ -7,13 +7,13 @@ import pytest
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol.leases import grant_body, revoke_body
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Applied, Committed
 from raft.applier.applier_actor import WATCH_PORT
+from tests.harness.fake_dependencies import lone_applier
 from tests.unit.raft.lone_actor import Surroundings
 
 KEY = bytes(range(32))
@@ -25,7 +25,7 @@ class Node:
     def __init__(self, *, has_guard: bool = True, audited_index: int = 0) -> None:
         self.machine = StoreMachine(WatchHub(1))
         judge_again = self.judge_again if has_guard else None
-        applier = StoreApplier(self.machine, judge_again=judge_again, audited_index=audited_index)
+        applier = lone_applier(self.machine, judge_again=judge_again, audited_index=audited_index)
         self.around = Surroundings(applier)
         self.around.start()
         self.index = 0

@@ -166,7 +166,7 @@ def start_with_quota(cluster: MemoryCluster, leader: str) -> None:
 
 
 def lose_proxy(cluster: MemoryCluster, leader: str) -> None:
-    cluster.systems[leader]._by_name["gateway"].actor._overview.sources.proxy_down_seconds = lambda: 61.5
+    cluster.systems[leader]._by_name["gateway"].actor._dependencies.process.proxy_down_seconds = lambda: 61.5
 
 
 def ask_without_a_key(cluster: MemoryCluster, leader: str) -> None:

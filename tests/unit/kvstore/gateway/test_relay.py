@@ -143,8 +143,7 @@ def test_both_ends_forget_a_client_that_has_gone(desk):
     desk.frames()
     near, far, applier = desk.actor(desk.near), desk.actor(desk.leader), desk.actor(desk.near, "applier")
     assert far._connections._relayed and desk.streams() == 1
-    near._callers.is_open = lambda connection: False
-    applier.channels._client_port = watch_channels.Port(near._callers.is_open)
+    near._dependencies.transport.is_open = lambda port, connection: False
     desk.cluster.run(2.5)
     relay, watches = near._relay, applier.channels
     assert not (relay._channels or relay._open or relay._under_way_bytes or relay._bytes_of)

@@ -26,10 +26,12 @@ class Desk:
         cluster.run(0.5)
         near = next(name for name in cluster.names if name != self.leader)
         self.connection = cluster.network.connect_client(f"ipc:///memory/{near}/client")
-        sources = cluster.systems[near]._by_name["gateway"].actor._overview.sources
-        sources.has_memory_for = lambda _, floor_bytes: free_bytes >= (floor_bytes or NODE_FLOOR_BYTES)
-        sources.update_outflow = lambda _, outflow: self.reads and outflow.update(None)
-        sources.cut_if_stuck = lambda connection, _: self.cut.add(connection)
+        dependencies = cluster.systems[near]._by_name["gateway"].actor._dependencies
+        dependencies.process.has_memory_for = lambda _, floor_bytes: (
+            free_bytes >= (floor_bytes or NODE_FLOOR_BYTES)
+        )
+        dependencies.transport.update_outflow = lambda port, _, outflow: self.reads and outflow.update(None)
+        dependencies.transport.cut_if_stuck = lambda port, connection, _: self.cut.add(connection)
 
     def served(self, count):
         """Sends gets, ten at a time. Returns how many got their value."""
@@ -116,10 +118,10 @@ def test_large_binary_answers_that_were_read_leave_room_for_json_on_their_connec
 def test_a_large_job_waits_for_memory_and_another_large_answer_of_a_write_does_not():
     cluster, job = MemoryCluster(1, records_history=True), bytes(300_000)
     client = cluster.client(leader := cluster.leader())
-    sources = cluster.systems[leader]._by_name["gateway"].actor._overview.sources
+    dependencies = cluster.systems[leader]._by_name["gateway"].actor._dependencies
 
     def reply_to(operation, *arguments, has_memory=True):
-        sources.has_memory_for = lambda *_: has_memory
+        dependencies.process.has_memory_for = lambda *_: has_memory
         client.ask(protocol.WRITE, [protocol.write_body(operation, 0, 0, 0, *arguments)])
         cluster.run(0.2)
         [reply] = client.replies()

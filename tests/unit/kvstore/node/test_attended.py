@@ -1,12 +1,12 @@
 """A store's applier says whether anybody reads or watches there: while nobody does, entries may gather."""
 
 from kvstore import protocol
-from kvstore.node.store_applier import StoreApplier
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.actor_messages import ApplierAttended, LocalRead, ReadReady
 from raft.applier.applier_actor import TICK_SECONDS, WATCH_PORT
 from raft.replication.commit_notice_delay import APPLY_DELAY_SECONDS
+from tests.harness.fake_dependencies import lone_applier
 from tests.harness.memory_cluster import MemoryCluster
 from tests.unit.raft.lone_actor import Surroundings
 
@@ -15,7 +15,7 @@ OF_A = b"\x01/a", b"\x00/a"  # subscribed to, and not any more
 
 
 def quiet_applier() -> Surroundings:
-    world = Surroundings(StoreApplier(StoreMachine(WatchHub(1))))
+    world = Surroundings(lone_applier(StoreMachine(WatchHub(1))))
     world.start()
     tick(world)
     assert news(world) == [False]

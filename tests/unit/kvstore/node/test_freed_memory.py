@@ -1,14 +1,15 @@
 """Memory that a node has freed, and that its C library keeps, is no reason to refuse puts."""
 
+from random import Random
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
-from actors import MemoryNetwork
-from kvstore.node.wiring import _make_sources
+from kvstore.node.vitals import ProcessMonitor
 from kvstore.process import headroom
 from kvstore.process.memory_limit import Memory
+from tests.harness.fake_dependencies import simulated_platform
 
 MIB = 1 << 20
 
@@ -27,5 +28,5 @@ def test_a_node_that_seems_full_first_returns_what_it_has_freed(
     monkeypatch.setattr(headroom, "ctypes", SimpleNamespace(CDLL=lambda _: library))
     gauge = SimpleNamespace(read=lambda: Memory(own[-1], 256 * MIB - own[-1]))
     applier = Mock(returns_memory_in_steps=lambda: is_in_steps)
-    sources = _make_sources(applier, Mock(), MemoryNetwork().transport(), gauge)
-    assert sources.memory().own_bytes == judged_mib * MIB
+    process = ProcessMonitor(Mock(), simulated_platform(Random(), gauge), Mock(), dict, applier, None)
+    assert process.memory_use().own_bytes == judged_mib * MIB

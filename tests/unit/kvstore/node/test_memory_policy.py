@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore import protocol
+from kvstore.gateway.alarms.space_alarm import SpaceAlarm
 from kvstore.node.memory_policy import HASTE, LARGE_DEBT, MIN_DROPPED_BYTES, PAY_SECONDS, MemoryPolicy
 from kvstore.process.memory_limit import Memory
 from kvstore.state_machine.state_machine import StoreMachine
@@ -15,9 +16,7 @@ AMPLE, LAST = Memory(100 * MIB, 924 * MIB), Memory(1023 * MIB, MIB)
 
 
 def policy_with(memory, machine, now=float):
-    policy = MemoryPolicy(machine, now)
-    policy.read = lambda: memory
-    return policy
+    return MemoryPolicy(machine, now, SimpleNamespace(read=lambda: memory), SpaceAlarm("a"))
 
 
 @pytest.mark.parametrize(("memory", "debt"), [(AMPLE, 0), (LAST, HASTE * LARGE_DEBT)])

@@ -5,6 +5,7 @@ import math
 import time
 from itertools import count
 from queue import Empty, Queue
+from types import SimpleNamespace
 
 import pytest
 
@@ -57,8 +58,8 @@ def test_nodes_root_and_users_are_told_apart(guard):
 def test_an_unknown_key_is_refused_once_all_keys_of_before_are_known(guard):
     """It may have been added a moment ago, by another node."""
     events, stranger = [], new_pair().public
-    guard.ask_gateway = lambda: events.append("ask")
-    guard.judge_waiting = lambda: events.append("judge")
+    system = SimpleNamespace(post=lambda actor, message: events.append("ask"))
+    guard.attach(system, SimpleNamespace(judge_waiting=lambda: events.append("judge")), None)
     asked_at = time.monotonic()
     assert answers(guard, stranger, asked_at) == [None, "later", "later"]
     assert events == ["ask"]
@@ -80,7 +81,7 @@ def test_only_who_comes_with_an_unknown_key_stands_in_the_audit_log(guard, caplo
 
 def test_all_connections_are_judged_again_after_each_change(guard):
     judged = []
-    guard.judge_again = lambda: judged.append(guard.keys)
+    guard.attach(None, SimpleNamespace(judge_again=lambda: judged.append(guard.keys)), None)
     guard.follow_users(KnownKeys(5, [], []))
     changed = guard.keys.rotated()
     guard.change_keys(changed)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.node import tcp_loss_counts
+from kvstore.node import vitals
 
 SNMP = """\
 Ip: Forwarding OutRequests
@@ -20,14 +20,14 @@ TcpExt: 0 60
 
 @pytest.fixture
 def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(tcp_loss_counts, "NETWORK", tmp_path)
+    monkeypatch.setattr(vitals, "NETWORK", tmp_path)
     (tmp_path / "snmp").write_text(SNMP)
     (tmp_path / "netstat").write_text(NETSTAT)
     return tmp_path
 
 
 def test_who_looks_for_a_machine_that_is_down_has_lost_nothing(network: Path) -> None:
-    told = tcp_loss_counts.tcp_segments()
+    told = vitals.tcp_segments()
     assert told == {"tcp_sent_segments_total": 5000, "tcp_resent_segments_total": 10}
 
 
@@ -38,4 +38,4 @@ def test_without_these_counters_nothing_is_said(network: Path, content: str | No
     (network / "snmp").unlink()
     if content is not None:
         (network / "snmp").write_text(content)
-    assert tcp_loss_counts.tcp_segments() == {}
+    assert vitals.tcp_segments() == {}

@@ -5,13 +5,13 @@ from types import SimpleNamespace
 from kvstore import protocol
 from kvstore.base.codes import ADD_USER, USERS_TOPIC
 from kvstore.etcd.identity import Logins
-from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol.users import user_body
 from kvstore.protocol.watch import decode_users_note, stream_topic
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Committed
 from raft.applier.applier_actor import WATCH_PORT
+from tests.harness.fake_dependencies import lone_applier
 from tests.unit.raft.lone_actor import Surroundings
 
 PUT = protocol.put_body(0, 0, 0, b"/a", b"")
@@ -19,7 +19,7 @@ STREAM = stream_topic(b"/a", b"")
 
 
 def test_the_note_comes_before_the_events_and_has_every_change_of_users_before_them(monkeypatch):
-    world, published = Surroundings(StoreApplier(StoreMachine(WatchHub(1)))), []
+    world, published = Surroundings(lone_applier(StoreMachine(WatchHub(1)))), []
     world.start()
     monkeypatch.setattr(world.actor, "publish", lambda port, parts: published.append(parts))
 

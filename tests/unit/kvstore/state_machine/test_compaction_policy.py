@@ -14,6 +14,7 @@ from kvstore.state_machine.compaction_policy import (
     HistoryPolicy,
     KeptHistory,
 )
+from tests.harness.fake_dependencies import memory_pressure
 
 TICK_SECONDS = 0.25
 OFF = HistoryPolicy(revisions=0, size_bytes=0, seconds=0)
@@ -65,7 +66,7 @@ def wanted(body: bytes) -> int:
 
 def make(policy: HistoryPolicy) -> tuple[PretendedStore, Compactor]:
     store = PretendedStore()
-    return store, Compactor(policy, store.look)
+    return store, Compactor(policy, store.look, memory_pressure())
 
 
 @pytest.mark.nightly
@@ -206,7 +207,7 @@ def test_the_recent_past_is_bounded_too() -> None:
 def test_a_new_leader_has_not_seen_the_time_pass_and_keeps_longer_never_shorter() -> None:
     store, compactor = make(OFF._replace(seconds=60))
     store.run(compactor, 50, per_tick=10)
-    successor = Compactor(OFF._replace(seconds=60), store.look)
+    successor = Compactor(OFF._replace(seconds=60), store.look, memory_pressure())
     elected_at, seen_then = store.seconds, store.revision
     store.run(successor, 60, per_tick=10)
     assert store.commands == []
@@ -284,7 +285,9 @@ def test_never_less_is_kept_than_the_bounds_say_and_no_command_is_refused(
 
 def test_recent_history_gives_way_when_memory_is_low() -> None:
     kept = KeptHistory(1000, 1, 300, is_sweeping=False)
-    compactor = Compactor(HistoryPolicy(size_bytes=100, recent_bytes=500), lambda: kept)
+    compactor = Compactor(
+        HistoryPolicy(size_bytes=100, recent_bytes=500), lambda: kept, memory := memory_pressure()
+    )
     assert compactor.due_commands(0.0) == []
-    compactor.is_memory_low = lambda: True
+    memory.is_low = lambda: True
     assert len(compactor.due_commands(1.0)) == 1

@@ -23,6 +23,7 @@ from kvstore.state_machine.lease_expiry import (
 from raft.applier.housekeeping_proposals import Housekeeping
 from raft.state_machine import Housekeeper
 from tests.harness.draws import draws
+from tests.harness.fake_dependencies import memory_pressure
 from tests.harness.memory_cluster import MemoryCluster
 from tests.unit.kvstore.state_machine.lease_keepers import (
     ASK_SECONDS,
@@ -332,7 +333,7 @@ def test_a_household_hears_when_it_leads_and_those_hear_of_it_who_count_time() -
             return [b"compact"]
 
     cluster.keepers[0].was_applied([(1, 5.0)])
-    compactor = Compactor(HistoryPolicy(), cluster.log.machine.kept_history)
+    compactor = Compactor(HistoryPolicy(), cluster.log.machine.kept_history, memory_pressure())
     household = Household(cluster.keepers[0], compactor, Wishing())
     assert isinstance(household, Housekeeper)
     housekeeping = Housekeeping(household)
@@ -355,11 +356,12 @@ def test_a_household_hears_when_it_leads_and_those_hear_of_it_who_count_time() -
 @pytest.mark.parametrize(("as_follower", "as_leader"), [(MANY_DELETED, 0), (0, MANY_DELETED)])
 def test_a_new_leader_drops_history_only_for_the_deletes_of_its_own_term(as_follower, as_leader):
     deleted = 0
-    compactor = Compactor(HistoryPolicy(), lambda: KeptHistory(10, 1, 0, False, deleted=deleted))
+    compactor = Compactor(
+        HistoryPolicy(), lambda: KeptHistory(10, 1, 0, False, deleted=deleted), memory_pressure(filled=["n1"])
+    )
     household = Household(Cluster().keepers[0], compactor)
     assert compactor.due_commands(0) == []  # in an earlier term
     deleted += as_follower
-    compactor.full_nodes = lambda: ["n1"]
     household.begin_leading()
     assert compactor.due_commands(1) == []
     deleted += as_leader

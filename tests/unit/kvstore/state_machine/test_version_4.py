@@ -21,6 +21,7 @@ from tests.harness.bodies import (
     set_quota_body,
     set_time_body,
 )
+from tests.harness.fake_dependencies import memory_pressure
 from tests.harness.old_commands import version_bodies
 from tests.unit.kvstore.state_machine.machine_log import Log
 
@@ -150,7 +151,9 @@ def test_a_pin_holds_back_the_automatic_compaction_and_no_other_path():
     log.apply(pin_body(0, 0, 0, b"/b", b"/c", pinned, 3600))
     for _ in range(50):
         log.put(b"/a/k")
-    log.apply(*Compactor(HistoryPolicy(revisions=5), log.machine.kept_history).due_commands(0))
+    log.apply(
+        *Compactor(HistoryPolicy(revisions=5), log.machine.kept_history, memory_pressure()).due_commands(0)
+    )
     assert log.machine.kept_history().oldest_revision == pinned and log.kept()[0][3] <= 3000
 
 
@@ -162,7 +165,9 @@ def test_a_pin_whose_revision_is_gone_does_not_switch_off_a_later_one():
     for _ in range(50):
         log.put(b"/a/k")
     log.wait(1)
-    log.apply(*Compactor(HistoryPolicy(revisions=5), log.machine.kept_history).due_commands(0))
+    log.apply(
+        *Compactor(HistoryPolicy(revisions=5), log.machine.kept_history, memory_pressure()).due_commands(0)
+    )
     assert log.machine.kept_history().oldest_revision == pinned == log.kept()[0][5]
 
 

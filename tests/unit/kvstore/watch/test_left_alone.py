@@ -5,7 +5,6 @@ import pytest
 from actors.memory_transport import MemoryFrame
 from kvstore import protocol
 from kvstore.client.engine.watching.manager import WatchPhase
-from kvstore.node.store_applier import StoreApplier
 from kvstore.protocol import Refusal
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.admin import AddMember, RemoveMember
@@ -14,6 +13,7 @@ from kvstore.watch.hub import LEADERLESS_SECONDS, WatchHub
 from raft.actor_messages import Committed, MembershipChanged
 from raft.applier.applier_actor import WATCH_PORT
 from raft.core.membership import Configuration
+from tests.harness.fake_dependencies import lone_applier
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
 from tests.unit.raft.lone_actor import Surroundings
@@ -194,7 +194,7 @@ def test_a_learner_that_was_removed_while_it_was_down_hears_of_it_when_it_is_bac
 
 def test_a_node_that_was_removed_publishes_nothing_of_what_it_still_applies() -> None:
     """What came with the news of it is applied behind it, and was held for a moment and published then."""
-    world = Surroundings(StoreApplier(StoreMachine(WatchHub(1))))
+    world = Surroundings(lone_applier(StoreMachine(WatchHub(1))))
     world.start()
     world.actor.receive_frames(WATCH_PORT, [(b"", b"\x01" + TOPIC)])
     put = protocol.put_body(0, 0, 0, b"/a", b"1")

@@ -32,6 +32,7 @@ class Asked:
             7,
             send=self.sent.append,
             answer=lambda _, result: self.answers.append(msgpack.unpackb(result)),
+            repairs=False,
             client_endpoint=lambda _: None,
         )
         self.membership.repairs = True
@@ -45,7 +46,7 @@ class Asked:
 def test_a_node_waits_to_be_added_only_once_its_log_says_so() -> None:
     """A client leaves a node that waits. One that has just started does not know its members yet."""
     membership = MembershipRequests(
-        "n1", 7, send=lambda _: None, answer=lambda *_: None, client_endpoint=lambda _: None
+        "n1", 7, send=lambda _: None, answer=lambda *_: None, repairs=False, client_endpoint=lambda _: None
     )
     assert membership.role_of("n1") == "voter"
     membership.follow(Configuration(["n2"]), is_committed=True, is_removed=False)
@@ -99,7 +100,7 @@ def test_a_node_that_starts_without_members_is_told_once_which_command_is_for_wh
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     membership = MembershipRequests(
-        "n1", 7, send=lambda _: None, answer=lambda *_: None, client_endpoint=lambda _: None
+        "n1", 7, send=lambda _: None, answer=lambda *_: None, repairs=False, client_endpoint=lambda _: None
     )
     for _ in range(2):
         membership.follow(Configuration(), is_committed=True, is_removed=False)

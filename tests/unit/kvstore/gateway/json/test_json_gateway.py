@@ -126,6 +126,7 @@ def test_a_long_answer_takes_many_turns_and_holds_up_no_shorter_one():
     [draft] = desk.gateway._replies.json.drafts
     assert len(draft.text) < 3 * TURN_BYTES
     assert desk.ends() == [(2, "ok"), (1, "ok")]
+    assert desk.ends(1) == []  # the gateway notices that the long one has left the queue
     assert desk.gateway._meter.sent_bytes > 9_000_000 and not desk.gateway._replies.unread.total_bytes
 
 
@@ -141,7 +142,9 @@ def test_an_unfinished_answer_becomes_an_error(error):
 
 def test_long_answers_count_until_they_have_left_the_queue():
     desk, queue = Desk(), []
-    desk.gateway._overview.sources.send_tracked = lambda _, frame: queue.append(frame) or (lambda: not queue)
+    desk.gateway._dependencies.transport.send_tracked = lambda port, _, frame: (
+        queue.append(frame) or (lambda: not queue)
+    )
     for number in range(5):
         desk.read(ZEROS, id=number)
         assert desk.ends(20) == [(number, "overloaded")] * (number >= 3)
@@ -153,7 +156,7 @@ def test_long_answers_count_until_they_have_left_the_queue():
 @pytest.mark.parametrize(("free_mib", "second"), [(47, "overloaded"), (48, "ok")])
 def test_a_large_answer_waits_behind_another_only_with_memory_to_spare(free_mib, second):
     desk = Desk()
-    desk.gateway._overview.sources.has_memory_for = lambda _, floor_bytes=0: free_mib << 20 >= floor_bytes
+    desk.gateway._dependencies.process.has_memory_for = lambda _, floor_bytes=0: free_mib << 20 >= floor_bytes
     for number, size_bytes in enumerate([2 * TURN_BYTES, 3000, LARGE_REPLY_BYTES]):
         desk.read(msgpack.packb([0, 2, 1, False, [[b"k", bytes(size_bytes), 2, 2, 1, 0]]]), id=number)
     assert dict(desk.ends()) == {0: "ok", 1: "ok", 2: second}

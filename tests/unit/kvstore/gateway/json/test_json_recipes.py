@@ -288,5 +288,5 @@ def test_a_cluster_that_has_not_raised_its_version_refuses_each_recipe_without_a
 
 def test_a_node_that_is_only_behind_the_raise_lets_the_client_try_again(service, node, web):
     versions, mine = iter([6]), {"name": "/app/q", "lease": web.ask("grant_lease", ttl=60)["lease"]}
-    service.gateway(node)._overview.sources.cluster_version = lambda: next(versions, 7)
+    service.gateway(node)._dependencies.applier.cluster_version = lambda: next(versions, 7)
     assert web.ask("work", **mine)["retry"] and web.ask("work", **mine)["ok"]

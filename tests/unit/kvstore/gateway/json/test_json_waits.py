@@ -100,9 +100,9 @@ def test_a_node_that_would_miss_changes_sends_its_waiters_away(service, error):
 def test_the_waits_of_an_ended_connection_are_forgotten(service):
     waiter(service, 3)
     gateway = service.gateway(service.following)
-    gateway._overview.sources.is_open = lambda _: False
+    gateway._dependencies.transport.is_open = lambda port, _: False
     service.run(1.5)
-    assert not len(gateway._json.waits) and not gateway._overview.sources.wait_list.breadth
+    assert not len(gateway._json.waits) and not gateway._dependencies.applier.wait_list.breadth
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,7 @@ def test_a_job_ends_together_with_writes_or_stays_held(web, mine):
 
 
 def test_a_cluster_of_release_2_0_refuses_only_what_is_new(service, node, web, mine):
-    service.gateway(node)._overview.sources.cluster_version = lambda: 6
+    service.gateway(node)._dependencies.applier.cluster_version = lambda: 6
     for op, fields in ("work", {}), ("await_job", {"place": 1}), ("done", {"token": 1, "then": []}):
         assert "needs release 3.0" in web.ask(op, **mine, **fields)["message"]
     assert web.ask("done", **mine, token=1)["error"] == "job_lost"

@@ -56,7 +56,7 @@ def test_each_request_of_a_frame_is_answered_when_its_own_state_changes(service,
     places = [(lease, claim(service, lease)) for lease in (1, 2, 3, 4)]
     asker = Asker(service, through=service.following if is_relayed else None)
     # The transport does not know a relayed connection.
-    service.gateway(service.leading)._overview.sources.is_open = lambda connection: not is_relayed
+    service.gateway(service.leading)._dependencies.transport.is_open = lambda port, connection: not is_relayed
     asker.wait(*places)
     assert asker.answers(3) == {1: HELD}  # the node has looked for closed connections meanwhile
     release(service, 3)
@@ -80,11 +80,11 @@ def test_a_wait_ends_at_its_time_and_is_forgotten_with_its_connection(service):
     brief.wait(place, seconds=2)
     assert (brief.answers(1.9), brief.answers(0.5)) == ({}, {1: WAITING})
     assert service.metric(service.leading, "watch_waits") == 1
-    sources = service.gateway(service.leading)._overview.sources
-    sources.is_open = lambda connection: False
+    dependencies = service.gateway(service.leading)._dependencies
+    dependencies.transport.is_open = lambda port, connection: False
     service.run(2.5)
     assert service.metric(service.leading, "watch_waits") == 0
-    assert not sources.lines.by_name
+    assert not dependencies.applier.lines.by_name
 
 
 def test_a_wait_ends_with_its_right_and_outlasts_other_changes_of_users(service):
