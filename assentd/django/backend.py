@@ -4,10 +4,16 @@ May know: Django's tasks, queues and their keys. Enqueueing is one commit, so a 
 key for its result, and nothing that could expire. Its job's mark leads from the result's id to the job.
 """
 
+import atexit
 import re
+import sys
+import threading
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cache, cached_property
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from django.apps import apps
@@ -20,7 +26,6 @@ from django.tasks.signals import task_enqueued
 from django.utils.crypto import get_random_string
 from django.utils.json import normalize_json
 
-from assentd.django.clients import client_of
 from assentd.django.lookup import find_task, loaded_task, stand_in
 from assentd.django.options import Options
 from assentd.django.records import (
@@ -39,6 +44,7 @@ from kvstore.errors import TooLarge
 from kvstore.protocol.recipes import CLAIM
 from kvstore.recipes import Queue
 from kvstore.recipes.queue_keys import QueueKeys
+lazy from kvstore.testing.cluster import ClusterForTests
 
 MAX_TASK_BYTES: Final = 1_000_000  # its result repeats it, and needs room for errors
 _USUAL_PRIORITY: Final = 100  # of a queue, in which lower numbers come first
@@ -150,3 +156,41 @@ class Backend(BaseTaskBackend):
 
 def is_queue_name(name: object) -> bool:
     return isinstance(name, str) and QUEUE_NAME.fullmatch(name) is not None
+
+
+# -- the client ------------------------------------------------------------------------------------------
+#
+# The client of a backend. Django makes a backend for each thread and request, so these share their client.
+#
+# May know: clients, the cluster for tests, and whether Django's tests are running.
+
+
+_STARTING = threading.Lock()
+
+
+def client_of(options: Options) -> Client:
+    """Tests get a cluster of their own, as Django gives them a database and an outbox of their own."""
+    if not _are_tests_running():
+        return _client(options.endpoints, options.keys)
+    with _STARTING:
+        return _client(options.test_endpoints or _start_cluster(), "")
+
+
+def _are_tests_running() -> bool:
+    """Each runner calls setup_test_environment(), also pytest-django. It leaves no public mark."""
+    utils = sys.modules.get("django.test.utils")
+    return hasattr(getattr(utils, "_TestState", None), "saved_data")
+
+
+@cache
+def _client(endpoints: tuple[str, ...] | None, keys: str | None) -> Client:
+    return Client(endpoints, keys=keys)
+
+
+@cache
+def _start_cluster() -> tuple[str, ...]:
+    with ExitStack() as stack:
+        folder = stack.enter_context(TemporaryDirectory(prefix="assent-"))
+        cluster = stack.enter_context(ClusterForTests(Path(folder), size=1))
+        atexit.register(stack.pop_all().close)
+    return tuple(cluster.endpoints)

@@ -8,12 +8,12 @@ import click
 
 from kvstore.base.default_endpoints import LOCAL_CLUSTER
 from kvstore.cli import escapes, output
-from kvstore.cli.admin.alarms import trouble_lines
 from kvstore.cli.admin.rival_clusters import better_endpoints
 from kvstore.cli.options import Invocation
 from kvstore.cli.progress import Progress
 from kvstore.errors import AssentError, Unreachable
-from kvstore.health.findings import stranger_remedy
+from kvstore.health.alarms import merged
+from kvstore.health.findings import findings, stranger_remedy
 lazy from kvstore.client import Alarm, Client, ClusterMismatch, NodeStatus
 lazy from kvstore.client.engine.wire.resolver import numeric_endpoint
 lazy from kvstore.health.repairs import remarks
@@ -233,3 +233,20 @@ def _member(answer: NodeStatus) -> str:
 
 def _cell(value: object) -> bytes:
     return b"-" if value is None else str(value).encode()
+
+
+# -- alarms ----------------------------------------------------------------------------------------------
+#
+# The lines of `status` about nodes that need attention: alarms, and findings that are not alarms yet.
+
+
+def trouble_lines(statuses: Collection[NodeStatus]) -> list[str]:
+    """A line for each alarm, and one for each finding that is not an alarm yet."""
+    details = {(each.name, each.subject): each.sentence for each in findings(statuses, {}) if each.sentence}
+    fenced = {subject for name, subject in details if name == "fenced"}
+    lines = []
+    for alarm in merged((status.node, status.alarms) for status in statuses):
+        if alarm.name == "divergence" and alarm.subject in fenced:
+            continue  # the fenced node's own report has more detail
+        lines.append(f"assent: alarm {alarm.sentence(details.pop((alarm.name, alarm.subject), ''))}")
+    return lines + [f"assent: {text}" for text in details.values()]

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from kvstore.cli import cli
-from kvstore.cli.admin.backup_secret import KEY_FILE
+from kvstore.cli.admin.kubernetes import KEY_FILE
 from kvstore.node.config.settings import SETTING_NAMES, VARIABLES, NodeSettings, load_settings
 from kvstore.system.key_files import ClusterKeys, new_pair, write_cluster_keys
 from tests.lab.campaigns.chart import manifests

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.tasks import task_backends
 from django.test import override_settings
 
-from assentd.django import clients
+from assentd.django import backend
 from assentd.django.management.commands.assent_worker import _start
 from assentd.django.runner import Runner
 from tests.unit.kvstore.recipes.timed_cluster import TimedCluster
@@ -40,5 +40,5 @@ class Site:
 @pytest.fixture
 def site():
     with TimedCluster() as cluster, ExitStack() as stack:
-        stack.callback(clients._client.cache_clear)
+        stack.callback(backend._client.cache_clear)
         yield Site(cluster, stack)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.protocol import KeyValue
-from kvstore.state_machine import small_reads, sorted_range_reads
+from kvstore.state_machine import reads, sorted_range_reads
 from kvstore.store import store as store_module
 from tests.unit.kvstore.state_machine.long_reads import ALL, begun, filled, finish, keys
 from tests.unit.kvstore.state_machine.machine_log import Log
@@ -44,7 +44,7 @@ def read(
 def log(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Log:
     """a: created first, changed last; b: changed most often; c: deleted and created again; d: untouched."""
     if request.param == "in steps":
-        monkeypatch.setattr(small_reads, "FEW_KEYS", -1)
+        monkeypatch.setattr(reads, "FEW_KEYS", -1)
     log = Log()
     log.put(b"a", b"3")  # revision 2
     log.put(b"b", b"9")

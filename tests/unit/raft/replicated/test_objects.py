@@ -15,7 +15,8 @@ from actors import MemoryNetwork
 from raft import Expired, Fenced, MemoryStorage, ShuttingDown, Unstorable
 from raft.proposer import command_api
 from raft.rehearsal import NotDeterministic, Rehearsal
-from raft.replicated import Replicated, bound, command, query, replicate
+from raft.replicated import Replicated, command, query, replicate
+from raft.replicated import handle as handle_module
 from raft.replicated.handle import Handle
 from raft.replicated.machine import ObjectMachine
 from tests.unit.raft.replicated.stock import Box, SoldOut, Stock
@@ -157,7 +158,7 @@ def test_a_timeout_may_be_infinite_or_over_but_not_nan():
 
 
 def test_a_negative_timeout_leaves_the_loop_its_time_to_say_that_nothing_was_applied(monkeypatch):
-    for module in (command_api, bound):
+    for module in (command_api, handle_module):
         monkeypatch.setattr(module, "GRACE_SECONDS", 60)
     options = {"members": {"n1": "memory://n1"}, "transport": MemoryNetwork().transport()}
     with replicate(Stock(), "n1", storage=MemoryStorage(), **options) as stock:

@@ -12,7 +12,7 @@ import pytest
 import raft
 from kvstore.testing.ports import free_ports
 from raft import ConfigurationRefused, Expired, MemoryStorage, NotDeterministic, Rehearsal, Verb, replicate
-from raft.replicated import bound
+from raft.replicated import handle
 from tests.promises.docs.markdown import ROOT
 from tests.unit.raft.deployment import until
 from tests.unit.raft.guard.seats import Lenient, Seats, Shouting
@@ -49,7 +49,7 @@ def test_a_wrong_name_is_a_value_error():
 
 @pytest.mark.nightly
 def test_a_waiter_is_woken_by_the_change_itself(start, monkeypatch):
-    monkeypatch.setattr(bound, "LOOK_SECONDS", 1000)
+    monkeypatch.setattr(handle, "LOOK_SECONDS", 1000)
     one, two = start("n1", "n2"), start("n2", "n1")
     listeners = two._replicated._listeners
 

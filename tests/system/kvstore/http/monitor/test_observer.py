@@ -7,10 +7,9 @@ from typing import Any
 import pytest
 
 from kvstore.client import ClusterMismatch, DeadlineExceeded
-from kvstore.http.monitor.observer import FRESH_SECONDS, Observer
+from kvstore.http.monitor.observer import FRESH_SECONDS, MAX_ENDED, Observer
 from kvstore.http.monitor.problems import SILENT_SECONDS, is_heard
 from kvstore.http.monitor.rates import KEPT_SECONDS
-from kvstore.http.monitor.recent_events import MAX_ENDED
 from tests.system.kvstore.http.fake_nodes import ENDPOINTS, START, FakeNodes, status_of
 
 

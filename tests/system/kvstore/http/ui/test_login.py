@@ -13,8 +13,8 @@ import pytest
 from kvstore.base.codes import KEY_RANGE, READS
 from kvstore.client import Right, Unreachable
 from kvstore.http import server
-from kvstore.http.ui import attempts, sessions
-from kvstore.http.ui.attempts import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
+from kvstore.http.ui import sessions
+from kvstore.http.ui.sessions import FOR_ALL_NAMES, FOR_ONE_NAME, Attempts, Pace
 from kvstore.node.config.settings import SettingsError, load_settings
 from kvstore.process.passwords import hashed
 from kvstore.process.tls import Certificate
@@ -37,7 +37,7 @@ def test_guesses_are_slowed_down_where_they_come_from() -> None:
 
 
 def test_a_name_that_exists_is_refused_like_any_other(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(attempts, "FOR_ONE_NAME", Pace(1, 1000.0))
+    monkeypatch.setattr(sessions, "FOR_ONE_NAME", Pace(1, 1000.0))
     checked = []
     monkeypatch.setattr(sessions, "is_right", lambda *given: checked.append(given))
     names = ("ann", "nobody", "root", "", "a\nb", "\ud800", "n" * 1000)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvstore.http.ui.syntax import format_of, warning
+from kvstore.http.ui.editing import format_of, warning
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from kvstore.client import Unreachable
 from kvstore.http.ui import sessions
 from kvstore.http.ui.answers import Refusal
-from kvstore.http.ui.attempts import FOR_ALL_NAMES, FOR_ONE_NAME
+from kvstore.http.ui.sessions import FOR_ALL_NAMES, FOR_ONE_NAME
 
 
 class Root:

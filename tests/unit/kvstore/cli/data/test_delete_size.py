@@ -18,7 +18,7 @@ def delete(monkeypatch):
         status = client.status()._replace(history_limit_bytes=20_000, store_bytes=60_081)
         monkeypatch.setattr(Client, "status", lambda *_, **__: status)
         monkeypatch.setattr(Client, "pages", None)
-        monkeypatch.setattr("kvstore.cli.data.delete_size._ASK_SECONDS", 30)
+        monkeypatch.setattr("kvstore.cli.data.kv._ASK_SECONDS", 30)
         yield lambda *words: CliRunner().invoke(cli, ["del", f"--endpoints={cluster.endpoints[0]}", *words])
 
 

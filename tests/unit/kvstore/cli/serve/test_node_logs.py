@@ -1,6 +1,6 @@
 """What `assent up` shows of its nodes' logs."""
 
-from kvstore.cli.serve.node_logs import Warnings, end_of
+from kvstore.cli.serve.up import Warnings, end_of
 
 TIME = "2026-05-06T12:05:07.000Z"
 

@@ -9,7 +9,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client import AsyncClient, Client, Operation
 from kvstore.client.ops import paging, tree
-from kvstore.state_machine import long_range_reads, reads, small_reads, state_machine, transactions
+from kvstore.state_machine import long_range_reads, reads, state_machine, transactions
 from tests.unit.kvstore.client.fake_server import FakeCluster
 
 
@@ -77,7 +77,7 @@ def small_replies(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (reads, long_range_reads):
         # Room for two records of the test, counted as they are or encoded, and not for three.
         monkeypatch.setattr(module, "MAX_RANGE_REPLY_BYTES", 130)
-    monkeypatch.setattr(small_reads, "FEW_BYTES", 65)  # is far below the bound of an answer
+    monkeypatch.setattr(reads, "FEW_BYTES", 65)  # is far below the bound of an answer
 
 
 def test_what_a_node_cuts_is_read_on(cluster: FakeCluster, small_replies: None) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore import protocol
-from kvstore.cli.admin.alarms import trouble_lines
+from kvstore.cli.admin.status import trouble_lines
 from kvstore.client.results import decode_status
 from kvstore.gateway.alarms.alarm_list import ALARMS
 from kvstore.gateway.alarms.members_behind import MembersBehind, Stored
