@@ -15,7 +15,7 @@ from typing import Any
 import click
 import pytest
 
-from kvstore.cli import CommandMissing, cli, times
+from kvstore.cli import cli, times
 from tests.promises.docs.markdown import PAGES, blocks
 from tests.unit.kvstore.client.fake_server import FakeCluster
 
@@ -106,5 +106,5 @@ def test_a_command_that_is_mentioned_exists(parse, call):
     words = [PLACEHOLDERS.get(word, word) for word in shlex.split(call.removesuffix("…"))]
     try:
         parse(words)
-    except click.MissingParameter, click.BadOptionUsage, CommandMissing:
+    except click.MissingParameter, click.BadOptionUsage, click.exceptions.NoArgsIsHelpError:
         pass
