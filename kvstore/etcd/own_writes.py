@@ -23,7 +23,7 @@ from kvstore.etcd.shares import Callback, Share, resolve
 # For a linearizable read, after which the node is asked again. It doubles, since a large read needs longer.
 FIRST_TRY_SECONDS: Final = 0.5
 PAUSE_SECONDS: Final = 0.02
-_TOO_OLD: Final = object()  # in place of the value of a call
+_TOO_OLD = sentinel("_TOO_OLD")  # in place of the value of a call
 
 
 class OwnWrites:

@@ -18,7 +18,7 @@ from raft.replicated.own_types import FLAGS, FROZEN, MEMBER, MUTABLE, TUPLE, Own
 FILL_VALUES: Final = 1024  # an even number, so that no key is parted from its value
 FILL_ROUNDS: Final = 8  # for keys whose hash reads a container that has such keys, too
 _BY_TAG: Final = {kind.tag: kind for kind in BUILT_IN.values()}
-_NO_ITEM: Final = object()
+_NO_ITEM = sentinel("_NO_ITEM")
 _DAMAGE: Final = (
     ValueError,
     TypeError,

@@ -7,7 +7,6 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, IntEnum
-from types import MappingProxyType
 from typing import Any, ClassVar, dataclass_transform
 
 
@@ -75,7 +74,7 @@ class Message:
     is as quick to make as a dict, whatever the number of its fields.
     """
 
-    FIELDS: ClassVar[Mapping[str, Field]] = MappingProxyType({})  # in the order of their numbers
+    FIELDS: ClassVar[Mapping[str, Field]] = frozendict()  # in the order of their numbers
     _NAMES: ClassVar[frozenset[str]] = frozenset()
 
     def __init__(self, **values: Any) -> None:
@@ -88,7 +87,7 @@ class Message:
         own = {name: value for name, value in vars(cls).items() if isinstance(value, Field)}
         for name, each in own.items():
             setattr(cls, name, _EmptyList(name) if each.is_repeated else _value_when_unset(each))
-        cls.FIELDS = MappingProxyType(dict(sorted({**cls.FIELDS, **own}.items(), key=_by_number)))
+        cls.FIELDS = frozendict(sorted({**cls.FIELDS, **own}.items(), key=_by_number))
         cls._NAMES = frozenset(cls.FIELDS)
 
     def __eq__(self, other: object) -> bool:
