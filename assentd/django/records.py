@@ -98,13 +98,15 @@ class Record:
             started_at=_local(self.started_at),
             last_attempted_at=_local(self.last_attempted_at),
             finished_at=_local(self.finished_at),
-            args=self.args,
-            kwargs=self.kwargs,
+            args=[],
+            kwargs={},
             backend=backend,
             errors=[TaskError(**each) for each in self.errors],
             worker_ids=[*self.worker_ids],
         )
-        object.__setattr__(result, "_return_value", self.return_value)
+        # Django would walk the arguments once more, which takes several times as long as decoding them.
+        for name, value in ("args", self.args), ("kwargs", self.kwargs), ("_return_value", self.return_value):
+            object.__setattr__(result, name, value)
         return result
 
 

@@ -7,12 +7,14 @@ The record counts the failures, and the queue does not: only the record knows wh
 """
 
 import asyncio
+import json
 import logging
 import os
 import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from inspect import iscoroutinefunction
 from typing import Any, Final
@@ -188,7 +190,10 @@ class Attempt:
         return task.call(*args, **result.kwargs)
 
     def _result(self) -> TaskResult:
-        return self._record.result(self._task or stand_in(self._record.task), self._backend.alias)
+        """A task or a receiver may change its arguments, so each gets a copy."""
+        args, kwargs = json.loads(to_json((self._record.args, self._record.kwargs)))
+        record = replace(self._record, args=args, kwargs=kwargs)
+        return record.result(self._task or stand_in(record.task), self._backend.alias)
 
     # -- writes ------------------------------------------------------------------------------------------
 

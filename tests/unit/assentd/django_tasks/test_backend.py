@@ -457,3 +457,12 @@ def test_the_stored_format(site):
     site.client.put(f"/django/default/results/{result_id}", stored)
     result = site.backend.get_result(result_id)
     assert (result.task.module_path, result.return_value, kinds(result)) == ("shop.tasks.add", 5, [OSError])
+
+
+def test_a_task_that_changes_its_arguments_changes_no_record(site):
+    result = held.enqueue([1])
+    site.work()
+    context, orders = next_run()
+    context.task_result.args[0].append(2)
+    orders.put(None)
+    assert finished(result).args == [[1]]
