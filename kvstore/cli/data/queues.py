@@ -192,5 +192,4 @@ def _write(invocation: Invocation, header: Sequence[str], rows: Sequence[Sequenc
     if invocation.write_out == "table":
         output.write_table(header, rows)
     else:
-        for row in rows:
-            output.write_line(*row)
+        output.write_rows(rows)
