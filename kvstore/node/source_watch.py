@@ -58,7 +58,7 @@ class Source(NamedTuple):
     kind: Literal["unreadable", "empty", "backup", "archive"]
     why: str = ""  # an unreadable source cannot be read, or an archive cannot be restored as it is
     clusters: tuple[Owner, ...] = ()  # that have written to an archive, the oldest first
-    newest: Owner | None = None  # the last of those that has saved a base backup
+    newest: "Owner | None" = None  # noqa: UP037 - a NamedTuple would carry out the lazy import  # the last of those that has saved a base backup
     replaced: tuple[str, ...] = ()  # the ids of the clusters before `newest`
     base_ms: int = 0  # when the last base backup of `newest` was taken; 0: not known
     end: End | None = None  # None: names and heads do not tell

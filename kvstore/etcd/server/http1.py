@@ -8,7 +8,7 @@ from http import HTTPStatus
 from time import gmtime, strftime
 from typing import Any, Final
 
-import h11
+lazy import h11
 
 from kvstore.etcd.errors import STOPPED, Refusal
 from kvstore.etcd.server.connection import SILENCE_SECONDS, Connection

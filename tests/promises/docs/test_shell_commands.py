@@ -77,7 +77,7 @@ def parse(monkeypatch):
         return parse_time(text, JUST_AFTER_MIDNIGHT, **options | {"zone": UTC})
 
     parse_time = times.parse_time
-    monkeypatch.setattr(times, "parse_time", at_night)
+    monkeypatch.setattr("kvstore.cli.moments.parse_time", at_night)
     monkeypatch.setattr(click.Command, "invoke", stop)
     monkeypatch.setattr(click.Path, "convert", lambda self, value, parameter, context: value)  # may not exist
     return parse

@@ -19,7 +19,6 @@ from kvstore.archive.owner import Owner, Record, write_record
 from kvstore.archive.replay import Replay
 from kvstore.archive.storage import archive_at, fill, scratch_file, upload_checked
 from kvstore.backup.encryption import EncryptionKey
-from kvstore.node import restore_source
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
 from kvstore.node.seeded.successor_watch import SuccessorWatch
@@ -70,7 +69,10 @@ def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch,
     serve(objects={"assent/newest": new.encode()} if has_folder else {})
     storage = Bucket(ADDRESS).below(new) if has_folder else Bucket(ADDRESS)
     write_record(storage, Record(Owner(new, 1), int(has_folder), (old,)))
-    monkeypatch.setattr(restore_source, "read_source", lambda *_: may_list.wait(60) and Source("unreadable"))
+    monkeypatch.setattr(
+        "kvstore.node.seeded.successor_watch.read_source",
+        lambda *_: may_list.wait(60) and Source("unreadable"),
+    )
     watch = SuccessorWatch(SimpleNamespace(restore_from=ADDRESS, encryption_key=None))
     try:
         wait_for(lambda: watch.successor_of(7, False) == new)

@@ -25,6 +25,8 @@ NOT_IN_THE_LOOP = {
     "kvstore.node.node",
     "kvstore.node.seeded.process",
     "kvstore.node.seeded.successor_watch",
+    "kvstore.node.side_processes",
+    "kvstore.system.posix.calls",
     "kvstore.system.this_system",
 }
 

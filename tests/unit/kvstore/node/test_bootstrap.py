@@ -81,7 +81,7 @@ class Answers:
         self.asked: list[str] = []
         self.now = 0.0
         self.connected_at = connected_at
-        monkeypatch.setattr("kvstore.client.Client", self)
+        monkeypatch.setattr(find_own_cluster, "Client", self)
         clock = SimpleNamespace(monotonic=lambda: self.now, sleep=lambda _seconds: None)
         monkeypatch.setattr(find_own_cluster, "time", clock)
 

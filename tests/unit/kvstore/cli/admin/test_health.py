@@ -81,6 +81,6 @@ def test_bench_says_why_requests_failed(monkeypatch: pytest.MonkeyPatch) -> None
     figures = dict.fromkeys(LoadResult.__annotations__, 0)
     failed = LoadResult(**{**figures, "errors": 2, "failures": {"permission_denied": 2}})
     monkeypatch.setattr(FakeClient, "status", lambda _: None)
-    monkeypatch.setattr("kvstore.loadgen.generator.run_load", lambda _: failed)
+    monkeypatch.setattr("kvstore.cli.data.bench.run_load", lambda _: failed)
     told = run(FakeCluster(), "bench", "put", expect=exit_codes.GENERAL).stderr
     assert told == "assent: requests failed: permission_denied (2)\n"

@@ -16,7 +16,7 @@ def test_a_node_is_refused_only_if_a_typed_key_file_leaves_it_without_keys(
     tmp_path, monkeypatch, typed, code
 ):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("kvstore.node.node.run_node", lambda *_, **__: 0)
+    monkeypatch.setattr("kvstore.cli.serve.node.run_node", lambda *_, **__: 0)
     write_cluster_keys(tmp_path / "cluster.key", keys := ClusterKeys(new_pair()))
     write_client_keys(tmp_path / "a.key", keys.root_client())
     words = [*typed.split(), "--name=n1", "--data-dir=data", f"--cluster={CLUSTER}"]

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from actors import host_lookup
 from kvstore.cli import cli, exit_codes
 from kvstore.cli.serve import startup
-from kvstore.process import listen, logs
+from kvstore.process import listen
 
 OPEN_ADDRESS = "198.51.100.7"
 
@@ -25,9 +25,10 @@ def bound(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         bound.append("0.0.0.0" if host == "0.0.0.0" else host_lookup.bound_address(host))
         raise listen.AddressUnusable("this is a test")
 
-    monkeypatch.setattr(listen, "bind", bind)
-    monkeypatch.setattr(logs, "configure", lambda *_: None)
-    monkeypatch.setattr(startup, "ending_signals", set)  # those of the tests stay as they are
+    monkeypatch.setattr(startup, "bind", bind)
+    monkeypatch.setattr(startup, "configure", lambda *_: None)
+    for command in ("etcd", "http"):  # the signals of the tests stay as they are
+        monkeypatch.setattr(f"kvstore.cli.serve.{command}.ending_signals", set)
     monkeypatch.setattr(host_lookup, "_own_addresses", {})
     monkeypatch.setattr(host_lookup, "_loopback_only", set())
     return bound

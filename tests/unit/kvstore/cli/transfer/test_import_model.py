@@ -410,7 +410,7 @@ def test_records_that_were_copied_from_etcd_are_no_list(real, monkeypatch):
             put_together(Store(real.nodes, client), {"l/0": "x", "l/1": "y"})
 
     monkeypatch.setattr("kvstore.cli.transfer.commands._gateway", lambda *_: None)
-    monkeypatch.setattr("kvstore.cli.transfer.from_etcd.import_etcd", copy)
+    monkeypatch.setattr("kvstore.cli.transfer.commands.import_etcd", copy)
     assert real.run("import", "--from-etcd", "unused").exit_code == 0
     assert is_refused(real, {"l": []}, naming=OF_LISTS)
 
@@ -445,7 +445,7 @@ def test_a_placeholder_stays_despite_its_file_if_the_user_may_not_delete_it(stor
         raise PermissionDenied("web may not write it")
 
     store.client.put("/p", "{}")
-    monkeypatch.setattr("kvstore.client.history.checks.rights_steps", refuse)
+    monkeypatch.setattr("kvstore.cli.transfer.storing.rights_steps", refuse)
     assert "/p stays" in store.take(BOB).stderr and store.state().keys() == {"/p", "/p/name"}
 
 

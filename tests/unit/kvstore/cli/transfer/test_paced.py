@@ -8,10 +8,10 @@ import pytest
 from click.testing import CliRunner
 
 from kvstore.cli import cli
+from kvstore.cli.transfer import paced
 from kvstore.cli.transfer.paced import Paced
 from kvstore.client import AsyncClient, Client, Operation
 from kvstore.client.aio.acting_for_user import ActingClient
-from kvstore.client.history import survey
 from kvstore.errors import PermissionDenied
 from tests.harness.draws import draws
 from tests.unit.kvstore.client.fake_server import FakeCluster
@@ -71,7 +71,7 @@ def test_the_values_between_the_keys_are_not_read(cluster, client, step):
 @pytest.mark.parametrize("seed", draws(range(4)))
 def test_a_read_finds_the_keys_and_those_below_them(client, monkeypatch, seed):
     chance = random.Random(seed)
-    monkeypatch.setattr(survey, "SURVEYED_KEYS", 70)
+    monkeypatch.setattr(paced, "SURVEYED_KEYS", 70)
     keys = [key + end for key in names(100) for end in (b"", b"-x", b"/0", b"/0/0")]
     put_all(client, chance.sample(keys, 300))
     stored, paths = [*client.walk("/p")], [b"/p", *chance.sample(keys, chance.choice((160, 350)))]
@@ -88,8 +88,8 @@ def test_a_key_that_comes_after_the_survey_hides_no_other(client, monkeypatch):
         client.put("/p/k0003-new", "v")
         return records
 
-    survey_steps = survey.survey_steps
-    monkeypatch.setattr(survey, "survey_steps", overtaken)
+    survey_steps = paced.survey_steps
+    monkeypatch.setattr(paced, "survey_steps", overtaken)
     put_all(client, names(100))
     assert [path for path, _item in Paced(client, 30).read(names(100))] == names(100)
 

@@ -10,7 +10,6 @@ import pytest
 
 from actors import ManualClock, MemoryNetwork
 from kvstore.archive.owner import Owner
-from kvstore.node import restore_source
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.message_tags import make_codec
 from kvstore.node.node import LIMITS
@@ -349,7 +348,9 @@ def test_a_node_that_learns_late_of_a_successor_stops_serving():
 def test_a_source_that_hangs_or_fails_holds_no_start_and_is_asked_until_it_answers(monkeypatch):
     replaced = Source("archive", newest=Owner("new", 1), replaced=(OLD,))
     answers, may_answer = [Source("unreadable"), Source("empty"), replaced], threading.Event()
-    monkeypatch.setattr(restore_source, "read_source", lambda *_: may_answer.wait(60) and answers.pop(0))
+    monkeypatch.setattr(
+        "kvstore.node.seeded.successor_watch.read_source", lambda *_: may_answer.wait(60) and answers.pop(0)
+    )
     monkeypatch.setattr(successor_watch, "START_SECONDS", 0.01)
     monkeypatch.setattr(successor_watch, "AGAIN_SECONDS", 0.0)
     watch = successor_watch.SuccessorWatch(settings_with(restore_from="archive"))
