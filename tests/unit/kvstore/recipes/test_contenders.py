@@ -96,7 +96,7 @@ def test_a_thread_behind_a_holder_of_the_same_object_outlasts_an_outage(cluster,
 def test_a_client_does_not_pass_a_barrier_with_a_place_that_it_has_given_up(either, other):
     client, lease = either.client(), other.grant_lease(600).id
     other.put(f"/it/members/{lease:x}", "", lease=lease)
-    client._keeper()._given_up.add(lease, None)
+    client._keeper()._revocations.add(lease, None)
     with pytest.raises(RoundNotBegun):
         either.do(DoubleBarrier(client, "/it", 2, wait_seconds=0).acquire)
 
