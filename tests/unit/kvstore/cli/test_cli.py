@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 lazy import importlib
 
-import click
 import pytest
 from click.testing import CliRunner
 
@@ -303,18 +302,7 @@ def test_wrong_usage_is_code_2(cluster: FakeCluster, words: list[str]) -> None:
 
 
 @pytest.mark.parametrize("words", [[], ["cluster"], ["lease"], ["member"], ["snapshot"], ["wal"]])
-def test_a_group_without_a_command_shows_its_help_as_an_error(
-    cluster: FakeCluster, words: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    parse_args = click.Group.parse_args
-
-    def parse_as_click_8_1(group: click.Group, ctx: click.Context, args: list[str]) -> list[str]:
-        if not args:
-            click.echo(ctx.get_help())
-            ctx.exit()
-        return parse_args(group, ctx, args)
-
-    monkeypatch.setattr(click.Group, "parse_args", parse_as_click_8_1)
+def test_a_group_without_a_command_shows_its_help_as_an_error(cluster: FakeCluster, words: list[str]) -> None:
     result = run(cluster, *words, expect=exit_codes.USAGE)
     assert result.stdout == ""
     assert result.stderr == run(cluster, *words, "--help").stdout

@@ -279,7 +279,7 @@ def test_a_search_finds_descendants_whose_ids_have_wrapped_around(monkeypatch, t
 def test_the_id_of_a_command_that_never_began_leads_to_no_stranger(monkeypatch, ids):
     places, signalled = {1: (0, 1), 2: (0, 2), 600: (1, 600), 601: (600, 600)}, []
     monkeypatch.setattr(descendants, "_candidates", lambda *_: places)
-    monkeypatch.setattr("kvstore.system.posix.terminal_loan.parent_and_group", places.get)
+    monkeypatch.setattr("kvstore.system.posix.child_command.parent_and_group", places.get)
     monkeypatch.setattr(os, "kill", lambda whom, _: signalled.append(whom))
     descendants.signal_all(ids[0], signal.SIGKILL, ids[1])
     assert set(signalled) <= {-500}
