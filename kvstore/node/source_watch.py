@@ -57,8 +57,9 @@ class Progress(NamedTuple):
 class Source(NamedTuple):
     kind: Literal["unreadable", "empty", "backup", "archive"]
     why: str = ""  # an unreadable source cannot be read, or an archive cannot be restored as it is
-    clusters: tuple[Owner, ...] = ()  # that have written to an archive, the oldest first
-    newest: "Owner | None" = None  # noqa: UP037 - a NamedTuple would carry out the lazy import  # the last of those that has saved a base backup
+    # In quotes, or the NamedTuple would carry out the lazy import.
+    clusters: "tuple[Owner, ...]" = ()  # that have written to an archive, the oldest first  # noqa: UP037
+    newest: "Owner | None" = None  # the last of those that has saved a base backup  # noqa: UP037
     replaced: tuple[str, ...] = ()  # the ids of the clusters before `newest`
     base_ms: int = 0  # when the last base backup of `newest` was taken; 0: not known
     end: End | None = None  # None: names and heads do not tell

@@ -17,8 +17,6 @@ UNUSED = ("difflib", "email", "importlib.metadata", "kvstore.archive.replay", "k
 # The modules of a node that need further ones, but only before the loop begins or in a thread beside it.
 NOT_IN_THE_LOOP = {
     "assentd",
-    "kvstore.archive.storage",
-    "kvstore.backup.encryption",
     "kvstore.node.certificate_watch",
     "kvstore.node.config.settings",
     "kvstore.node.find_own_cluster",
