@@ -3,15 +3,12 @@
 Prints a line a minute and a table at the end. If anything was wrong, the exit code is 1 and the logs stay.
 """
 
-import argparse
-import shutil
 import sys
-import tempfile
 import time
 from pathlib import Path
-from random import SystemRandom
 from textwrap import shorten
 
+from tests.lab.command import Command
 from tests.lab.report import WIDTH, Report
 from tests.lab.run import Settings, lab_run
 
@@ -36,36 +33,26 @@ class Speaker:
             print(f"           {shorten(complaint, WIDTH)}", flush=True)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.lab", description=__doc__.partition("\n")[0])
-    parser.add_argument(
-        "--minutes", type=float, default=5.0, help="how long faults come; by default %(default)g"
-    )
-    parser.add_argument("--seed", type=int, help="decides which faults come, and when; by default a new one")
-    parser.add_argument("--loopback", action="store_true", help="give the hosts no networks of their own")
-    options = parser.parse_args()
-    seed = SystemRandom().randrange(1_000_000) if options.seed is None else options.seed
-    settings = Settings(seed, options.minutes * 60, isolated=False if options.loopback else None)
-    directory = Path(tempfile.mkdtemp(prefix="assent-lab-"))
-    print(f"seed {seed}, {options.minutes:g} minutes, logs in {directory}", flush=True)
+def play(directory: Path, settings: Settings) -> list[str]:
     with lab_run(directory, settings, Speaker().hear) as run:
         if not run.is_isolated:
             print(f"Only processes fail in this run, no networks or disks: {run.reason}", flush=True)
-        report, was_interrupted = run.report, False
         try:
             run.play()
         except KeyboardInterrupt:
-            was_interrupted = True
+            if not run.report.complaints:
+                raise
         finally:  # also if the lab itself fails
-            print("", *report.table(), "", sep="\n", flush=True)
-    if not report.complaints:
-        shutil.rmtree(directory)
-        print("No violation until it was interrupted." if was_interrupted else "No violation.")
-        return 130 if was_interrupted else 0
-    print(*report.complaints, sep="\n")
-    print(f"\n{len(report.complaints)} complaints. The logs and histories are in {directory}")
-    print(f"To repeat it: make lab MINUTES={options.minutes:g} SEED={seed}")
-    return 1
+            print("", *run.report.table(), "", sep="\n", flush=True)
+    return run.report.complaints
+
+
+def main() -> int:
+    command = Command("tests.lab", __doc__, minutes=5)
+    command.add_argument("--loopback", action="store_true", help="give the hosts no networks of their own")
+    options = command.parse_args()
+    settings = Settings(options.seed, options.minutes * 60, isolated=False if options.loopback else None)
+    return command.play(lambda _, directory: play(directory, settings), options.seed)
 
 
 if __name__ == "__main__":

@@ -242,9 +242,12 @@ def one_holder(evidence: Evidence) -> list[str]:
     for name, holds in _locks(evidence).items():
         sure = [(min(hold.claims)[0], hold.until(), hold) for hold in holds if hold.claims]
         sure.sort(key=lambda each: each[:2])
-        for (_, until, one), (since, _, other) in pairwise(sure):
-            if since < until and one.token != other.token:
+        until, one = -math.inf, None  # of the earlier holds, the one that lasts longest
+        for since, its_end, other in sure:
+            if since < until and (one.token, one.client) != (other.token, other.client):
                 complaints.append(f"{name!r} had two holders for {until - since:.3f} s: {one} and {other}")
+            if its_end > until:
+                until, one = its_end, other
         for hold in holds:
             complaints += [
                 f"{name!r} refused its holder {hold.until() - at:.3f} s too early: {hold}"

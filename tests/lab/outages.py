@@ -1,35 +1,34 @@
 """`python -m tests.lab.outages --minutes 5 --seed 7`: judges how real nodes and clients come back.
 
 Each seed has a new cluster with a long log, and a minute of outages and restarts. `residents.py` has the
-programs, and `outage_judge.py` the checks. The logs of a failure stay.
+programs, and `outage_judge.py` the checks. The logs of a failure stay. `--minutes 0` plays one
+seed.
 
 No lease may end early or live forever, no waiter may lose its place to an outage, no unfinished job may be
 deleted, and no restarted node may serve old data. No wait may get its turn inside a `with` block whose hold
 an outage took.
 """
 
-import argparse
 import asyncio
 import logging
-import shutil
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 from time import monotonic
 from typing import Any, Final
 
 from kvstore.client import AssentError, AsyncClient, Client
 from kvstore.protocol import EVENT_DELETE
+from tests.lab.command import Command
 from tests.lab.files import write_whole
 from tests.lab.hosts import Lab
 from tests.lab.outage_judge import Facts, complaints_of
-from tests.lab.processes import WATCH_PORT, Nodes
+from tests.lab.processes import WATCH_PORT
 from tests.lab.residents import BASE, PATIENT_SECONDS, Residents
-from tests.lab.run import NODES
+from tests.lab.world import NODES, World, open_lab
 
 KINDS: Final = "majority killed", "majority hangs", "all killed", "all stopped", "disks hang", "restart"
 TRIAL_SECONDS: Final = 60.0
@@ -39,20 +38,19 @@ MAX_LOOKS = 1200  # for anything that has to come. Not seconds, because a slow m
 LOOK_SECONDS: Final = 0.1
 
 
-class Trial:
+class Trial(World):
     """Owns the nodes and programs of one seed."""
 
     def __init__(self, lab: Lab, directory: Path, seed: int, program: str) -> None:
+        super().__init__(lab, directory, program=program)
         self.facts, self.story = Facts(), []
         self._rng = Random(seed)
         self._unread = 0  # the first revision whose deletions are not among the facts
-        hosts = [lab.hosts[name] for name in NODES]
-        nodes = Nodes(hosts, directory, directory / "status.json", has_names=False, program=program)
-        self._nodes, self._endpoints = nodes.by_name, nodes.endpoints
+        self._nodes, self._endpoints = self.nodes.by_name, self.nodes.endpoints
         for node in self._nodes.values():
             node.arguments += ["--snapshot-interval-entries", "1000000"]  # so that a restart replays it all
             node.start()
-        self._ports = {host.name: f"tcp://{host.address}:{WATCH_PORT}" for host in hosts}
+        self._ports = {host.name: f"tcp://{host.address}:{WATCH_PORT}" for host in self.hosts}
         self.client = Client(list(self._endpoints.values()), timeout_seconds=PATIENT_SECONDS)
 
     def close(self) -> None:
@@ -72,10 +70,7 @@ class Trial:
             self.serve(0.2)
             residents.stop_observing()
         self.read_deletions()
-        ended = [node for node in self._nodes.values() if node.exit_code() is not None]
-        return complaints_of(self.facts) + [
-            f"{each.name} ended by itself:\n{each.log_tail()}" for each in ended
-        ]
+        return complaints_of(self.facts) + self.complaints_of_processes()
 
     async def _write_long_log(self) -> int:
         async with AsyncClient(list(self._endpoints.values()), timeout_seconds=PATIENT_SECONDS) as client:
@@ -135,7 +130,7 @@ class Trial:
 
     def _end(self, node: Any, *, is_clean: bool) -> None:
         if node.exit_code() is not None:
-            raise RuntimeError(f"{node.name} ended by itself:\n{node.log_tail()}")
+            raise RuntimeError(node.last_words())
         if is_clean:
             node.process.terminate()
             _look_for(lambda: node.exit_code() is not None)
@@ -156,38 +151,29 @@ def _look_for(is_there: Callable[[], object]) -> bool:
 @contextmanager
 def trial_in(directory: Path, seed: int, program: str = "tests.lab.ailing_node") -> Iterator[Trial]:
     with (
-        Lab(directory / "hosts", NODES, isolated=False) as lab,
+        open_lab(directory, isolated=False) as lab,
         closing(Trial(lab, directory, seed, program)) as trial,
     ):
         yield trial
 
 
+def play(seed: int, directory: Path) -> list[str]:
+    logging.basicConfig(filename=directory / "clients.log", format="%(asctime)s %(message)s", force=True)
+    with trial_in(directory, seed) as trial:
+        complaints = trial.play(trial.draw_trouble)
+    facts = trial.facts
+    seen = sum(map(len, [*facts.reads.values(), *facts.topics.values()]))
+    counts = f"{len(facts.leases)} leases, {len(facts.jobs)} jobs, {len(facts.waits)} waits"
+    denied = sum(bool(each.error) for each in facts.waits)
+    counts += f" ({denied} without a turn, {sum(each.must_fail for each in facts.waits)} in a lost block)"
+    print(f"  {', '.join(trial.story)}\n  {counts}, {seen} local reads and events")
+    return complaints
+
+
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.lab.outages", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=5.0, help="0 runs one seed; by default %(default)g")
-    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000), help="the first one")
-    options = parser.parse_args()
-    seed, until, failures = options.seed, monotonic() + options.minutes * 60, 0
-    while seed == options.seed or monotonic() < until:
-        directory = Path(tempfile.mkdtemp(prefix=f"assent-outages-{seed}-"))
-        logging.basicConfig(filename=directory / "clients.log", format="%(asctime)s %(message)s", force=True)
-        with trial_in(directory, seed) as trial:
-            complaints = trial.play(trial.draw_trouble)
-        facts = trial.facts
-        seen = sum(map(len, [*facts.reads.values(), *facts.topics.values()]))
-        print(f"seed {seed}: {', '.join(trial.story)}")
-        counts = f"{len(facts.leases)} leases, {len(facts.jobs)} jobs, {len(facts.waits)} waits"
-        denied = sum(bool(each.error) for each in facts.waits)
-        counts += f" ({denied} without a turn, {sum(each.must_fail for each in facts.waits)} in a lost block)"
-        print(f"  {counts}, {seen} local reads and events", flush=True)
-        if complaints:
-            again = f"again: {parser.prog} --minutes 0 --seed {seed}"
-            print(*(f"  {each}" for each in (*complaints, f"logs: {directory}", again)), sep="\n", flush=True)
-        else:
-            shutil.rmtree(directory)
-        seed, failures = seed + 1, failures + bool(complaints)
-    print(f"{seed - options.seed} seeds, {failures} failures")
-    return 1 if failures else 0
+    command = Command("tests.lab.outages", __doc__, minutes=5)
+    options = command.parse_args()
+    return command.play_seeds(play, options.seed, options.minutes)
 
 
 if __name__ == "__main__":

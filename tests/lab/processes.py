@@ -65,6 +65,10 @@ class Supervised:
             process.kill()
             process.wait()
 
+    def restart(self) -> None:
+        self.kill()
+        self.start()
+
     def pause(self) -> None:
         if self.process is not None:
             self.process.send_signal(signal.SIGSTOP)
@@ -95,6 +99,9 @@ class Supervised:
             return Measured(self.name, self.life, seen.num_fds(), int(seen.memory_info().rss))
         return None
 
+    def last_words(self) -> str:
+        return f"{self.log.stem} ended by itself with {self.exit_code()}:\n{self.log_tail()}"
+
     def log_tail(self) -> str:
         lines = self.log.read_text(errors="replace").splitlines() if self.log.exists() else []
         return "\n".join(lines[-LOG_TAIL_LINES:])
@@ -109,7 +116,7 @@ class Nodes:
         logs: Path,
         status: Path,
         *,
-        has_names: bool,
+        has_names: bool = False,
         program: str = "kvstore.cli",
         keys: Path | None = None,
         python: Sequence[str] = (sys.executable,),

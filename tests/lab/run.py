@@ -5,7 +5,6 @@ after a number of looks. A run ends early if the cluster does not recover, since
 then on.
 """
 
-import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -15,17 +14,16 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from tests.lab import clients, witness
+from tests.lab import clients
 from tests.lab.clients import HEARD, LISTEN, SETTLE, WRITE, WRITTEN, Orders
 from tests.lab.faults import GREEDY, MAX_AT_ONCE, Nemesis
-from tests.lab.files import read_whole, write_whole
+from tests.lab.files import read_whole
 from tests.lab.hosts import Host, Lab
-from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Nodes, Supervised, Victims, proxy_of
+from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Supervised, Victims, proxy_of
 from tests.lab.report import Report, growth
+from tests.lab.world import NODES, PYTHON, WITNESS, World
 
-NODES: Final = ("n1", "n2", "n3")
 CLIENTS: Final = ("c1", "c2")
-WITNESS: Final = "witness"
 # For anything that has to come once all is healed. It only ends a run in which that never comes. Looks are
 # counted instead of seconds, because a machine that stands still holds up the nodes, too.
 MAX_LOOKS = 1800
@@ -58,42 +56,39 @@ def spared(number: int) -> list[str]:
     return [NODES[turn % len(NODES)], CLIENTS[turn % len(CLIENTS)]] if place >= FREE_ROUNDS else []
 
 
-class Run:
+class Run(World):
     """Owns all processes of one lab, and its report."""
 
     def __init__(self, lab: Lab, directory: Path, settings: Settings, say: Callable[[Report], None]) -> None:
-        self._lab = lab
+        super().__init__(lab, directory, has_names=lab.is_isolated and settings.seed % 2 == 0)
         self._settings = settings
         self._say = say
-        self._directory = directory
         self._orders = directory / "orders.json"
         self.report = Report()
         self.is_isolated, self.reason = lab.is_isolated, lab.reason
-        hosts = [lab.hosts[name] for name in NODES]
-        has_names = lab.is_isolated and settings.seed % 2 == 0
-        self._nodes = Nodes(hosts, directory, directory / "status.json", has_names=has_names)
         self._clients = [self._client(lab.hosts[name], number) for number, name in enumerate(CLIENTS)]
         proxies = [
-            proxy_of(host, directory, settings.proxies.get(host.name, "kvstore.cli")) for host in hosts
+            proxy_of(host, directory, settings.proxies.get(host.name, "kvstore.cli")) for host in self.hosts
         ]
-        self._processes = [*self._nodes.by_name.values(), *proxies, *self._clients]
+        self._processes = [*self.nodes.by_name.values(), *proxies, *self._clients]
         self._greedy = self._greedy_client()  # runs only as a fault
-        victims = Victims(self._nodes, [*proxies, *self._clients, self._greedy])
+        victims = Victims(self.nodes, [*proxies, *self._clients, self._greedy])
         random = Random(settings.seed)
         self.nemesis = Nemesis(
             lab, victims, random, servers=NODES, clients=CLIENTS, has_proxies=True, has_greedy_client=True
         )
         self._next_revision = 1
-        for process in (*self._processes, self._witness("status")):
+        for process in self._processes:
             process.start()
+        self.witness("status")
 
     # -- processes -------------------------------------------------------------------------------------
 
     def _client(self, host: Host, number: int) -> Supervised:
         """A process with six clients, each of which finds the nodes in another way, and clients of etcd."""
-        hosts = [self._lab.hosts[name] for name in NODES]
+        hosts = self.hosts
         places = [[each.address for each in hosts], [hosts[number].address]]
-        if self._lab.is_isolated:
+        if self.lab.is_isolated:
             places += [list(NODES), [f"[{each.address6}]" for each in hosts]]
         # Every second client blocks: so both kinds find them in all ways.
         places = (places * 3)[number : number + 4]
@@ -102,41 +97,22 @@ class Run:
             seed=self._settings.seed,
             endpoints=[[f"tcp://{place}:{CLIENT_PORT}" for place in some] for some in places],
             proxies={each.name: f"{each.address}:{ETCD_PORT}" for each in hosts},
-            directory=str(self._directory),
+            directory=str(self.directory),
             orders=str(self._orders),
             answer=str(self._answer(host.name)),
             pause_seconds=self._settings.pause_seconds,
             nodes=[f"tcp://{each.address}:{CLIENT_PORT}" for each in hosts[number:] + hosts[:number]],
         )
-        return self._python(host, self._settings.clients, asdict(plan))
+        return self.program(
+            host.name, host.name, *PYTHON, self._settings.clients, self.plan(host.name, **asdict(plan))
+        )
 
     def _greedy_client(self) -> Supervised:
-        proxies = ",".join(f"{self._lab.hosts[name].address}:{ETCD_PORT}" for name in NODES)
-        command = [
-            sys.executable,
-            "-m",
-            "tests.lab.greedy",
-            ",".join(self._nodes.endpoints.values()),
-            proxies,
-        ]
-        return Supervised(self._lab.hosts[GREEDY], command, self._directory / f"{GREEDY}.log")
+        proxies = ",".join(f"{host.address}:{ETCD_PORT}" for host in self.hosts)
+        return self.program(GREEDY, GREEDY, *PYTHON, "tests.lab.greedy", self.endpoints, proxies)
 
     def _answer(self, name: str) -> Path:
-        return self._directory / f"{name}.answer"
-
-    def _witness(self, task: str, **fields: Any) -> Supervised:
-        answer = self._directory / f"{task}.json"
-        plan = witness.Plan(
-            endpoints=self._nodes.endpoints, answer=str(answer), directory=str(self._directory), **fields
-        )
-        return self._python(self._lab.hosts[WITNESS], "tests.lab.witness", asdict(plan), task)
-
-    def _python(self, host: Host, module: str, plan: dict[str, Any], *words: str) -> Supervised:
-        name = "-".join([host.name, *words])
-        path = self._directory / f"{name}.plan"
-        write_whole(path, plan)
-        command = [sys.executable, "-m", module, *words, str(path)]
-        return Supervised(host, command, self._directory / f"{name}.log")
+        return self.directory / f"{name}.answer"
 
     # -- rounds ----------------------------------------------------------------------------------------
 
@@ -182,12 +158,12 @@ class Run:
 
     def _note_statuses(self) -> None:
         known = self.report.complaints
-        known += [each for each in self._nodes.complaints() if each not in known]
+        known += [each for each in self.nodes.complaints() if each not in known]
 
     def _agree(self) -> int:
         """Returns the revision that all nodes have."""
         now = time.monotonic()
-        return int(self._wait("equal revisions of all nodes", lambda: self._nodes.agreed_revision(now)))
+        return int(self._wait("equal revisions of all nodes", lambda: self.nodes.agreed_revision(now)))
 
     def _watch_over(self, seconds: float, step: Callable[[], None] = lambda: None) -> None:
         until = time.monotonic() + seconds
@@ -204,7 +180,9 @@ class Run:
         return True
 
     def _judge(self, number: int, base: str, heard: int, *, is_last: bool) -> None:
-        process = self._witness(
+        answer = self.directory / "judge.json"
+        answer.unlink(missing_ok=True)
+        process = self.witness(
             "judge",
             round=number,
             base=base,
@@ -212,9 +190,6 @@ class Run:
             heard_revision=heard,
             is_last=is_last,
         )
-        answer = self._directory / "judge.json"
-        answer.unlink(missing_ok=True)
-        process.start()
         self._wait("a verdict", lambda: process.exit_code() is not None)
         verdict = read_whole(answer)
         if not verdict:
@@ -228,7 +203,7 @@ class Run:
         if not self._next_revision:
             raise NotRecovered(f"round {number} could not be ended")
         if not verdict["complaints"]:
-            for path in self._directory.glob(f"{number:04}-*.history"):
+            for path in self.directory.glob(f"{number:04}-*.history"):
                 path.unlink()
 
     # -- waiting ---------------------------------------------------------------------------------------
@@ -244,16 +219,13 @@ class Run:
     def _note_ends(self) -> None:
         """Processes that ended though nobody killed them. They are started again."""
         for process in (*self._processes, self._greedy):
-            code = process.exit_code()
-            if code is None:
+            if process.exit_code() is None:
                 continue
             if cause := process.cause_of_end():
                 self.report.ends[cause] += 1
             else:
-                what = f"{process.name} ended by itself with {code}:\n{process.log_tail()}"
-                self.report.complaints.append(what)
-            process.kill()
-            process.start()
+                self.report.complaints.append(process.last_words())
+            process.restart()
 
 
 @contextmanager

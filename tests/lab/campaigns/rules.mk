@@ -199,10 +199,10 @@ campaign-engines: $(VENV)/.test
 campaign-guest: $(VENV)/.test $(VENV)/chart/bin/helm
 	$(BIN)/python -m tests.lab.campaigns.guest --cache $(VENV)/engines --programs $(VENV)/chart/bin $(STORIES)
 
-## Three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;
+## [SEED=N] Three beats of Celery with a real Redis, while beats and leaders are killed; two minutes;
 ## needs micromamba
 campaign-celery: $(VENV)/.test $(VENV)/redis/.made
-	$(BIN)/python -m tests.lab.campaigns.celery_beats --redis $(VENV)/redis/bin/redis-server
+	$(BIN)/python -m tests.lab.campaigns.celery_beats --redis $(VENV)/redis/bin/redis-server $(if $(SEED),--seed $(SEED))
 
 ## A program with typed settings and a job under real uWSGI and gunicorn, which are reloaded;
 ## two minutes; needs a C compiler and the headers of Python

@@ -159,14 +159,17 @@ class RealWorld(World):
         for name, process in self._running.items():
             if process.poll() is not None:
                 raise Violation(f"{name} has ended with code {process.returncode}")
+        self._write_once()
+        time.sleep(max(0.0, began + STEP_SECONDS - time.monotonic()))
+        return time.monotonic() - began
+
+    def _write_once(self) -> None:
         key = f"/{next(self._numbers)}"
         if self._is_writing and self._running and (revision := self._ask("put", self._endpoints(), key)):
             if revision <= self._revision:
                 raise Violation(f"the revision went from {self._revision} to {revision}")
             self._acknowledged.append(key)
             self._revision = revision
-        time.sleep(max(0.0, began + STEP_SECONDS - time.monotonic()))
-        return time.monotonic() - began
 
     def look(self) -> dict[str, Seen]:
         found = zip(self._running, self._ask("statuses", self._endpoints()))

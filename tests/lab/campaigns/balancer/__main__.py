@@ -12,16 +12,15 @@ lock for which a rival waits, writes, and follows a key.
 It judges durations, so run it on an idle machine.
 """
 
-import argparse
 import shutil
 import sys
-import tempfile
-from pathlib import Path
-from random import Random, SystemRandom
+from functools import partial
+from random import Random
 
 from tests.lab.campaigns.balancer.judge import CLIENTS
-from tests.lab.campaigns.balancer.world import FAULTS, HOSTS, World
-from tests.lab.hosts import Lab
+from tests.lab.campaigns.balancer.world import FAULTS, HOSTS, Scenario
+from tests.lab.command import Command
+from tests.lab.world import open_lab
 from tests.system.node import package
 
 
@@ -36,12 +35,13 @@ def row(fault, results):
     return f"| {fault} | {' | '.join(cells)} |"
 
 
-def play(directory, installed, faults, rng, *, has_keys):
+def play_faults(directory, installed, faults, rng, *, has_keys):
     """Prints a table, and returns the complaints."""
     title, complaints = "with keys" if has_keys else "without keys", []
     print(f"\n| seconds, {title} |", " | ".join(f"{each} | at random" for each in CLIENTS), "|", flush=True)
-    with Lab(directory / "hosts", HOSTS, isolated=True, disk_bytes=1 << 30) as lab:
-        world = World(lab, directory, installed, rng, has_keys=has_keys)
+    with open_lab(directory, *HOSTS) as lab:
+        world = Scenario(lab, directory, installed, rng, has_keys=has_keys)
+        world.begin()
         for fault in faults:
             results = world.play(fault)
             print(row(fault, results), flush=True)
@@ -49,26 +49,22 @@ def play(directory, installed, faults, rng, *, has_keys):
         return complaints + world.nodes.complaints()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.lab.campaigns.balancer", description=__doc__)
-    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000))
-    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
-    options = parser.parse_args()
-    if missing := [each for each in ("haproxy", "npm") if shutil.which(each) is None]:
-        parser.error(f"install {' and '.join(missing)}, and put it on the PATH")
-    directory, rng = Path(tempfile.mkdtemp(prefix="assent-balancer-")), Random(options.seed)
-    print(f"seed {options.seed}, logs in {directory}", flush=True)
-    installed = directory / "node"
+def play(seed, directory, faults):
+    installed, rng = directory / "node", Random(seed)
     package.install(installed, package.pack(package.build(directory / "source"), directory))
     # A removed node does not return, so that fault comes last.
-    faults = sorted(rng.sample(options.faults, len(options.faults)), key=lambda each: "removed" in each)
-    complaints = play(directory / "plain", installed, faults, rng, has_keys=False)
-    complaints += play(directory / "keys", installed, faults, rng, has_keys=True)
-    print(f"\n{len(complaints)} complaints", *complaints, sep="\n  ")
-    if complaints:
-        return 1
-    shutil.rmtree(directory)
-    return 0
+    faults = sorted(rng.sample(faults, len(faults)), key=lambda each: "removed" in each)
+    complaints = play_faults(directory / "plain", installed, faults, rng, has_keys=False)
+    return complaints + play_faults(directory / "keys", installed, faults, rng, has_keys=True)
+
+
+def main() -> int:
+    command = Command("tests.lab.campaigns.balancer", __doc__)
+    command.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
+    options = command.parse_args()
+    if missing := [each for each in ("haproxy", "npm") if shutil.which(each) is None]:
+        command.error(f"install {' and '.join(missing)}, and put it on the PATH")
+    return command.play(partial(play, faults=options.faults), options.seed)
 
 
 if __name__ == "__main__":

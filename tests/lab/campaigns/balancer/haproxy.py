@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tests.harness.waiting import wait_for
 from tests.lab.processes import Supervised
-from tests.lab.run import NODES
+from tests.lab.world import NODES
 from tests.promises.docs.markdown import ROOT, blocks
 
 PAGE = ROOT / "docs" / "deployment.md"

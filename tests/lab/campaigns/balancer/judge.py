@@ -3,7 +3,7 @@
 from itertools import pairwise
 from typing import NamedTuple
 
-from tests.lab.campaigns.zeromq.judge import lost_writes, of_kind, overlaps, repeated_writes
+from tests.lab.notes import complaints_of_notes, of_kind
 
 # The longest delay behind round robin. The manual says "about 6 s" of Python.
 CLIENTS = {"python": 7.0, "node": 5.0, "example": 5.0}
@@ -41,10 +41,8 @@ def judge(client, setup, notes, rival, history, began, ended):
     delay = max(longest_gap(each, began, ended) for each in (acknowledged, of_kind("event", notes)))
     losses = of_kind("lost", notes) + of_kind("start", notes)[1:]
     has_kept_lock = not losses and all(each["at"] > ended for each in rival)
-    # A write is noted before it is sent, too, in case its program ends. Only the last note of each counts.
-    writes = list({each["number"]: each for each in of_kind("write", notes)}.values())
-    complaints = [*lost_writes(history, writes), *repeated_writes(history, writes), *wrong_events(notes)]
-    complaints += overlaps(notes + rival, paused_tokens=())
+    complaints = [each for found in complaints_of_notes(history, notes + rival).values() for each in found]
+    complaints += wrong_events(notes)
     if delay > (RANDOM_SECONDS if setup.is_random else CLIENTS[client]):
         complaints.append(f"it was not served for {delay:.1f} s")
     if not has_kept_lock and not setup.is_random:

@@ -30,10 +30,10 @@ def stall(seconds):
     ("plant", "complaint", "also_at_random"),
     [
         (lambda *_: None, "", False),
-        (lambda notes, rival, history: history.pop(), "never stored", True),
-        (lambda notes, rival, history: history.append(history[-1]), "stored 2 times", True),
+        (lambda notes, rival, history: history.pop(), "is lost", True),
+        (lambda notes, rival, history: history.append(history[-1]), "put at the revisions", True),
         (lambda notes, rival, history: notes.remove({"kind": "event", "at": 5, "version": 5}), "after", True),
-        (lambda notes, rival, history: rival[0].update(at=20), "worked on", True),
+        (lambda notes, rival, history: rival[0].update(at=20), "two holders", True),
         (lambda notes, rival, history: rival.clear(), "never got", True),
         (lambda notes, rival, history: notes.append({"kind": "lost", "at": 39}), "lost its lock", False),
         (lambda notes, rival, history: notes.append({"kind": "start", "at": 39}), "lost its lock", False),

@@ -11,7 +11,8 @@ import time
 from pathlib import Path
 
 from kvstore.client import Client
-from tests.lab.campaigns.balancer.worker import note, start, turns
+from tests.lab.campaigns.balancer.worker import start, turns
+from tests.lab.notes import note
 
 
 def main(directory, endpoints):

@@ -6,22 +6,17 @@ name of the directory. It writes nothing while the file `idle` is there, and end
 `worker.mjs` does the same for Node.js.
 """
 
-import json
-import os
 import sys
 import threading
 import time
 from pathlib import Path
 
+from tests.lab.notes import note
 lazy from examples import plain_zeromq as plain
 lazy from kvstore.client import Client
 
 PAUSE_SECONDS = 0.2
 WRITE_SECONDS = 60
-
-
-def note(kind, **fields):
-    os.write(1, json.dumps({"kind": kind, "at": time.monotonic(), **fields}).encode() + b"\n")
 
 
 def turns(directory):

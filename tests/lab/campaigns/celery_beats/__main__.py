@@ -5,15 +5,9 @@ A task is due each second, while beats are killed, ended, paused and cut off fro
 killed. If a check fails, the exit code is 1 and the logs stay.
 """
 
-import argparse
-import os
 import random
-import shutil
-import signal
 import socket
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from contextlib import ExitStack, suppress
@@ -25,10 +19,14 @@ import redis
 from kvstore.client import Client
 from kvstore.recipes import Jobs
 from kvstore.testing.ports import free_ports
-from tests.harness.process_cluster import ROOT, ProcessCluster
+from tests.lab.command import Command
+from tests.lab.hosts import Lab
+from tests.lab.processes import Supervised
+from tests.lab.world import PYTHON, World, open_lab
 from tests.unit.actors.proxy import Proxy
 
 WAIT_SECONDS = 60.0
+APPS = "apps"
 JOB = "/jobs/shop/each second"
 CUT = "beat cut off from the broker"
 
@@ -50,92 +48,78 @@ class Way(Proxy):
         return super()._connect()
 
 
-class Shop:
-    """The processes of the campaign. All end with the stack."""
+class Shop(World):
+    """The processes of the campaign. Its own connections end with the stack."""
 
-    def __init__(self, stack: ExitStack, directory: Path, redis_server: str) -> None:
-        self._stack, self._directory = stack, directory
-        self.cluster = stack.enter_context(ProcessCluster(directory))
+    def __init__(self, lab: Lab, directory: Path, stack: ExitStack, redis_server: str) -> None:
+        super().__init__(lab, directory, flags=())
+        self.begin()
         [port] = free_ports(1)
-        url = f"redis://127.0.0.1:{port}"
-        self._env = os.environ | {"SHOP_REDIS": url, "ASSENT_ENDPOINTS": ",".join(self.cluster.endpoints)}
+        self._url = f"redis://127.0.0.1:{port}"
         self._ways = [stack.enter_context(Way(f"tcp://127.0.0.1:{port}")) for _ in range(3)]
-        self._start("redis", redis_server, "--bind", "127.0.0.1", "--port", str(port), "--save", "")
-        self.notes = stack.enter_context(redis.Redis.from_url(url))
-        self.wait_for("Redis", self._has_redis)
-        self._celery(url, "worker", "--pool", "solo", "--without-mingle", "--without-gossip")
-        self.beats = [self._beat(way) for way in self._ways]
+        self.start(APPS, "redis", redis_server, "--bind", "127.0.0.1", "--port", port, "--save", "")
+        self.notes = stack.enter_context(redis.Redis.from_url(self._url))
+        self.until(self._has_redis, "Redis")
+        self._celery(self._url, "worker", "--pool", "solo", "--without-mingle", "--without-gossip")
+        brokers = [way.endpoint.replace("tcp:", "redis:") for way in self._ways]
+        self.beats = [self._celery(broker, "beat", "--scheduler", "assent") for broker in brokers]
 
     def _has_redis(self) -> bool:
         with suppress(redis.ConnectionError):
             return self.notes.ping()
         return False
 
-    def _start(self, name: str, *words: str, **variables: str) -> subprocess.Popen[bytes]:
-        with (self._directory / f"{name}.log").open("ab") as log:
-            process = subprocess.Popen(words, cwd=ROOT, env=self._env | variables, stdout=log, stderr=log)
-        self._stack.callback(process.wait)
-        self._stack.callback(process.kill)
-        return process
-
-    def _celery(self, broker: str, *words: str) -> subprocess.Popen[bytes]:
-        celery = sys.executable, "-m", "celery", "-A", "tests.lab.campaigns.celery_beats.shop"
-        return self._start(words[0], *celery, *words, "--loglevel", "info", SHOP_BROKER=broker)
-
-    def _beat(self, way: Way) -> subprocess.Popen[bytes]:
-        return self._celery(way.endpoint.replace("tcp:", "redis:"), "beat", "--scheduler", "assent")
+    def _celery(self, broker: str, *words: str) -> Supervised:
+        env = "env", f"SHOP_REDIS={self._url}", f"SHOP_BROKER={broker}", f"ASSENT_ENDPOINTS={self.endpoints}"
+        celery = *PYTHON, "celery", "-A", "tests.lab.campaigns.celery_beats.shop"
+        return self.start(APPS, words[0], *env, *celery, *words, "--loglevel", "info")
 
     def _said(self, text: str) -> int:
-        return (self._directory / "beat.log").read_text().count(text)
+        return (self.directory / "beat.log").read_text().count(text)
 
     def _cut_off(self, way: Way) -> None:
         """The other beats send everything meanwhile, and this one notices both the loss and its end."""
         losses, returns = self._said("No broker"), self._said("The broker answers again")
         way.cut()
         self.let_run(12)
-        self.wait_for("the beat to miss its broker", lambda: self._said("No broker") > losses)
+        self.until(lambda: self._said("No broker") > losses, "the beat to miss its broker")
         way.is_cut = False
-        self.wait_for("the beat to find its broker", lambda: self._said("The broker answers again") > returns)
-
-    def wait_for(self, what: str, is_met) -> None:
-        self.cluster.wait_for(what, is_met, WAIT_SECONDS)
+        self.until(lambda: self._said("The broker answers again") > returns, "the beat to find its broker")
 
     def let_run(self, tasks: int) -> None:
         wanted = self.notes.llen("done") + tasks
-        self.wait_for(f"{tasks} more tasks", lambda: self.notes.llen("done") >= wanted)
+        self.until(lambda: self.notes.llen("done") >= wanted, f"{tasks} more tasks")
 
     def numbers(self, name: str) -> list[int]:
         return [int(each) for each in self.notes.lrange(name, 0, -1)]
 
-    def harm(self, kind: str, beat: subprocess.Popen[bytes]) -> None:
-        assert all(each.poll() is None for each in self.beats), "a beat has ended by itself"
+    def harm(self, kind: str, beat: Supervised) -> None:
+        assert all(each.exit_code() is None for each in self.beats), "a beat has ended by itself"
         if kind == "beat killed":
-            beat.kill()
-            beat.wait()
+            beat.restart()
         elif kind == "beat ended":
-            beat.terminate()
-            assert beat.wait(WAIT_SECONDS) == 0, f"SIGTERM ends a beat with {beat.returncode}"
+            beat.process.terminate()
+            assert beat.process.wait(WAIT_SECONDS) == 0, f"SIGTERM ends a beat with {beat.exit_code()}"
         elif kind == "beat paused":
-            beat.send_signal(signal.SIGSTOP)
+            beat.pause()
             self.let_run(3)
-            beat.send_signal(signal.SIGCONT)
+            beat.resume()
         elif kind == CUT:
             self._cut_off(self._ways[self.beats.index(beat)])
         elif kind == "beat killed after its claim":
             self.notes.rpush("die", 1)
-            self.wait_for("a beat to die", lambda: any(each.poll() is not None for each in self.beats))
+            self.until(lambda: any(each.exit_code() is not None for each in self.beats), "a beat to die")
         else:
-            leader = self.cluster.wait_for_leader()
-            self.cluster.kill(leader)
+            (leader := self.nodes.by_name[self.leader()]).kill()
             self.let_run(2)
-            self.cluster.start(leader)
-        self.beats = [
-            each if each.poll() is None else self._beat(way) for each, way in zip(self.beats, self._ways)
-        ]
+            leader.start()
+        for each in self.beats:
+            if each.exit_code() is not None:
+                each.restart()
 
 
-def play(shop: Shop, seconds: float) -> None:
-    rng, harms = random.Random(1), Counter()
+def strike_and_judge(shop: Shop, seed: int, seconds: float) -> None:
+    rng, harms = random.Random(seed), Counter()
     kinds = cycle(
         ["beat killed after its claim", CUT, "beat killed", "beat paused", "leader killed", "beat ended"]
     )
@@ -146,12 +130,12 @@ def play(shop: Shop, seconds: float) -> None:
         time.sleep(rng.random())
         shop.harm(kind, rng.choice(shop.beats))
         shop.let_run(5)
-    with Client(shop.cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
+    with Client(shop.endpoints.split(","), timeout_seconds=WAIT_SECONDS) as client:
         jobs = Jobs(client)
         jobs.pause(JOB)
-        shop.wait_for("the end of all runs", lambda: not jobs.get(JOB).running)
+        shop.until(lambda: not jobs.get(JOB).running, "the end of all runs")
         counts = jobs.get(JOB).counts
-    shop.wait_for("the worker", lambda: shop.notes.llen("done") >= counts["ok"])
+    shop.until(lambda: shop.notes.llen("done") >= counts["ok"], "the worker")
     done, lost = shop.numbers("done"), shop.numbers("lost")
     due = set(range(min(done), max(done) + 1))
     print(", ".join(f"{number} times {kind}" for kind, number in harms.items()))
@@ -165,19 +149,19 @@ def play(shop: Shop, seconds: float) -> None:
     assert len(done) + len(lost) <= sum(counts.values())
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.lab.campaigns.celery_beats", description=__doc__.split("\n")[0]
-    )
-    parser.add_argument("--redis", default="redis-server", help="its program; by default in the PATH")
-    parser.add_argument("--seconds", type=float, default=120.0)
-    options = parser.parse_args()
-    directory = Path(tempfile.mkdtemp(prefix="assent-celery-"))
-    print(f"The logs are in {directory} until the checks have passed", flush=True)
-    with ExitStack() as stack:
-        play(Shop(stack, directory, options.redis), options.seconds)
-    shutil.rmtree(directory)
+def main() -> int:
+    command = Command("tests.lab.campaigns.celery_beats", __doc__, minutes=2)
+    command.add_argument("--redis", default="redis-server", help="its program; by default in the PATH")
+    options = command.parse_args()
+
+    def play(seed: int, directory: Path) -> list[str]:
+        with open_lab(directory, APPS, isolated=False) as lab, ExitStack() as stack:
+            shop = Shop(lab, directory, stack, options.redis)
+            strike_and_judge(shop, seed, 60 * options.minutes)
+            return shop.complaints_of_processes()
+
+    return command.play(play, options.seed)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

@@ -5,21 +5,19 @@ At most one node lacks its data at a time, unless all are restored, and no volum
 With `--cluster`, an operator does what the nodes' alarms and exit codes ask for.
 """
 
-import argparse
-import shutil
 import sys
-import tempfile
 import threading
 import time
-import traceback
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from random import Random, randrange
+from random import Random
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
 from kvstore.protocol.remedies import REMEDIES
 from tests.lab.campaigns.chaos.world import NODES, JudgedWorld
+from tests.lab.command import Command
 from tests.simulator.forming.real import ASSENT
 from tests.simulator.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS
 from tests.simulator.tracing import Violation
@@ -222,7 +220,7 @@ class ListedCampaign(Campaign):
         return []
 
 
-def run(kind: type[Campaign], seed: int, seconds: float, directory: Path) -> None:
+def play(kind: type[Campaign], seconds: float, seed: int, directory: Path) -> list[str]:
     is_over = threading.Event()
 
     def read_logs() -> None:
@@ -233,32 +231,21 @@ def run(kind: type[Campaign], seed: int, seconds: float, directory: Path) -> Non
         (reader := threading.Thread(target=read_logs)).start()
         try:
             campaign.play(seconds)
+        except Violation as violation:
+            return [str(violation)]
         finally:
             is_over.set()
             reader.join()
     print(f"no violation, after {campaign.counts.total()} faults: {dict(campaign.counts)}")
+    return []
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.lab.campaigns.chaos", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=5, help="how long faults come (default 5)")
-    parser.add_argument("--seed", type=int, default=randrange(10**6), help="default: a new one")
-    parser.add_argument("--cluster", action="store_true", help="start the nodes with a list, and no seeds")
-    arguments = parser.parse_args()
-    directory = Path(tempfile.mkdtemp(prefix="assent-chaos-"))
-    print(f"seed {arguments.seed}; after a failure, logs and volumes stay in {directory}", flush=True)
-    try:
-        run(
-            ListedCampaign if arguments.cluster else Campaign,
-            arguments.seed,
-            60 * arguments.minutes,
-            directory,
-        )
-    except Violation:
-        traceback.print_exc(-1)
-        return 1
-    shutil.rmtree(directory)
-    return 0
+    command = Command("tests.lab.campaigns.chaos", __doc__, minutes=5)
+    command.add_argument("--cluster", action="store_true", help="start the nodes with a list, and no seeds")
+    options = command.parse_args()
+    kind = ListedCampaign if options.cluster else Campaign
+    return command.play(partial(play, kind, 60 * options.minutes), options.seed)
 
 
 if __name__ == "__main__":

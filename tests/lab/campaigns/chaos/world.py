@@ -88,12 +88,7 @@ class JudgedWorld(RealWorld):
 
     def judge(self) -> None:
         """Writes once, and looks at all nodes and volumes."""
-        key = f"/{next(self._numbers)}"
-        if self._is_writing and self._running and (revision := self._ask("put", self._endpoints(), key)):
-            if revision <= self._revision:
-                raise Violation(f"the revision went from {self._revision} to {revision}")
-            self._acknowledged.append(key)
-            self._revision = revision
+        self._write_once()
         found = zip(self._running, self._ask("statuses", self._endpoints()))
         self.statuses = {name: status for name, status in found if status}
         for name, status in self.statuses.items():

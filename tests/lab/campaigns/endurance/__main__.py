@@ -10,17 +10,18 @@ import argparse
 import os
 import shutil
 import sys
-import tempfile
 import time
 from contextlib import chdir
+from functools import partial
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 
 from tests.lab.campaigns.endurance.campaign import WELL, Campaign
 from tests.lab.campaigns.endurance.deployment import DISK_BYTES, HOSTS, Deployment
 from tests.lab.campaigns.endurance.program import MINUTES
 from tests.lab.campaigns.endurance.runbooks import RUNBOOKS, Runbook, in_random_order
 from tests.lab.campaigns.endurance.times import Times
+from tests.lab.command import Command
 from tests.lab.hosts import ROOT, Lab
 from tests.lab.run import NotRecovered
 
@@ -48,25 +49,6 @@ def play(campaign: Campaign, runbooks: list[Runbook], seed: int) -> None:
     campaign.see_archive_restore()
 
 
-def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.lab.campaigns.endurance", description=__doc__.partition("\n")[0]
-    )
-    parser.add_argument("--minutes", type=float, default=60.0, help="how long; by default %(default)g")
-    parser.add_argument(
-        "--seed", type=int, default=SystemRandom().randrange(1_000_000), help="of the runbooks"
-    )
-    parser.add_argument("--plant", action="store_true", help="give idle clients the fault of release 0.3")
-    names = [each.name for each in RUNBOOKS]
-    parser.add_argument("--only", nargs="+", choices=names, default=names, help="play only these runbooks")
-    options = parser.parse_args()
-    if not options.minutes >= MIN_MINUTES:
-        parser.error(f"--minutes must be at least {MIN_MINUTES}")
-    if not shutil.which("openssl"):
-        parser.error("the certificates need the program openssl: install it")
-    return options
-
-
 def _set_environment(directory: Path, times: Times) -> None:
     """All processes inherit it. A setting of the user's own cluster must not reach them."""
     for name in [name for name in os.environ if name.startswith("ASSENT_")]:
@@ -77,22 +59,17 @@ def _set_environment(directory: Path, times: Times) -> None:
     )
 
 
-def main() -> int:
-    options, begun_at = _options(), time.monotonic()
-    times, directory = Times(options.minutes), Path(tempfile.mkdtemp(prefix="assent-endurance-"))
+def endure(options: argparse.Namespace, seed: int, directory: Path) -> list[str]:
+    times, begun_at = Times(options.minutes), time.monotonic()
 
     def say(text: str) -> None:
         print(f"{(time.monotonic() - begun_at) / 60:5.1f} min  {text}", flush=True)
 
-    print(f"seed {options.seed}, {times.minutes:g} minutes, logs in {directory}", flush=True)
     _set_environment(directory, times)
-    with chdir(directory), Lab(directory / "hosts", HOSTS, disk_bytes=DISK_BYTES) as lab:
-        if not lab.is_isolated:
-            print(f"The campaign cannot run: {lab.reason}")
-            return 2
+    with chdir(directory), Lab(directory / "hosts", HOSTS, isolated=True, disk_bytes=DISK_BYTES) as lab:
         campaign = Campaign(Deployment(lab, times, is_planted=options.plant), times, say)
         try:
-            play(campaign, [each for each in RUNBOOKS if each.name in options.only], options.seed)
+            play(campaign, [each for each in RUNBOOKS if each.name in options.only], seed)
         except NotRecovered as error:
             campaign.complain([str(error)])
         except KeyboardInterrupt:
@@ -104,16 +81,20 @@ def main() -> int:
     print(
         f"The machine stood still for {calls.lost_seconds:.0f} s, which excused {calls.excused} failed calls."
     )
-    if not campaign.complaints:
-        shutil.rmtree(directory)
-        print("No violation.")
-        return 0
-    print(*campaign.complaints, sep="\n")
-    print(f"\n{len(campaign.complaints)} complaints. The logs are in {directory}")
-    planted = " PLANT=1" * options.plant
-    command = f"make campaign NAME=endurance MINUTES={times.minutes:g} SEED={options.seed}{planted}"
-    print(f"To repeat it: {command}")
-    return 1
+    return campaign.complaints
+
+
+def main() -> int:
+    command = Command("tests.lab.campaigns.endurance", __doc__, minutes=60)
+    command.add_argument("--plant", action="store_true", help="give idle clients the fault of release 0.3")
+    names = [each.name for each in RUNBOOKS]
+    command.add_argument("--only", nargs="+", choices=names, default=names, help="play only these runbooks")
+    options = command.parse_args()
+    if not options.minutes >= MIN_MINUTES:
+        command.error(f"--minutes must be at least {MIN_MINUTES}")
+    if not shutil.which("openssl"):
+        command.error("the certificates need the program openssl: install it")
+    return command.play(partial(endure, options), options.seed)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ All hosts share the campaign's directory, which is the working directory, and ha
 import os
 import shutil
 import subprocess
-import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -24,11 +23,11 @@ from tests.lab.campaigns.endurance.times import Times
 from tests.lab.files import write_whole
 from tests.lab.hosts import FOUNDS_UNASKED, Host, Lab
 from tests.lab.processes import CLIENT_PORT, ETCD_PORT, WATCH_PORT, Supervised
+from tests.lab.world import NODES, PYTHON
 
-NODES: Final = ("n1", "n2", "n3")
 HOSTS: Final = (*NODES, "apps", "edge", "far", "backup", "desk")
 DISK_BYTES: Final = 512 << 20
-ASSENT: Final = (sys.executable, "-m", "tests.lab.campaigns.endurance.program")
+ASSENT: Final = (*PYTHON, "tests.lab.campaigns.endurance.program")
 JOURNAL: Final = Path("calls.journal")
 KEY_FILES: Final = ("cluster.key", "root.key", f"{USER}.key", "backup.key")
 ARCHIVE_KEY: Final = "archive.secret"
@@ -49,13 +48,7 @@ class Deployment:
         lab.hosts["backup"].outside(self.archive).mkdir()
         self.nodes = {name: self._node(lab.hosts[name]) for name in NODES}
         self.archiver = self._archiver()
-        edge = [
-            sys.executable,
-            "-m",
-            "tests.lab.campaigns.endurance.edge",
-            lab.hosts["edge"].address,
-            self.endpoints,
-        ]
+        edge = [*PYTHON, "tests.lab.campaigns.endurance.edge", lab.hosts["edge"].address, self.endpoints]
         self.balancer = Supervised(lab.hosts["edge"], edge, Path("edge.log"))
         for name in NODES:  # the far host reaches only the balancer
             lab.switch.cut("far", name)
@@ -100,7 +93,7 @@ class Deployment:
 
     def _clients(self, plan: Plan) -> Supervised:
         write_whole(Path(f"{plan.name}.plan"), asdict(plan))
-        command = [sys.executable, "-m", "tests.lab.campaigns.endurance.clients", f"{plan.name}.plan"]
+        command = [*PYTHON, "tests.lab.campaigns.endurance.clients", f"{plan.name}.plan"]
         if plan.is_far:
             command = ["env", f"ASSENT_ENDPOINTS=tcp://{plan.addresses[0]}:{CLIENT_PORT}", *command]
         return Supervised(self.hosts["far" if plan.is_far else "apps"], command, Path(f"{plan.name}.log"))

@@ -12,10 +12,11 @@ from random import Random
 from typing import Final, NamedTuple
 
 from tests.lab.campaigns.endurance.campaign import WELL, Campaign
-from tests.lab.campaigns.endurance.deployment import KEY_FILES, NODES, issue_certificate
+from tests.lab.campaigns.endurance.deployment import KEY_FILES, issue_certificate
 from tests.lab.campaigns.endurance.judges import Truth
 from tests.lab.campaigns.endurance.outsiders import HTTP_PORT, USER
 from tests.lab.processes import ETCD_PORT
+from tests.lab.world import NODES
 
 
 def key_rotation(campaign: Campaign, random: Random) -> None:

@@ -4,39 +4,33 @@ One worker's clock is a minute ahead, and another's a minute behind. A watch rec
 cluster has stored, and the workers write down what they really begin and end, by the true clock.
 """
 
-import argparse
 import json
 import random
-import signal
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter, defaultdict
-from pathlib import Path
+from functools import partial
 
 from kvstore.client import Client
-from kvstore.testing.cluster import ClusterForTests
 from tests.lab.campaigns.schedules.worker import JOBS
+from tests.lab.command import Command
+from tests.lab.world import PYTHON, World, open_lab
 
+APPS = "apps"
 CLOCK_ERRORS = (60, -60, 0, 0, 0)
-CATCH_UP_SECONDS = 120
 
 
-class Campaign:
-    def __init__(self, cluster, file, seed):
-        self.cluster, self.file, self.chance = cluster, file, random.Random(seed)
+class Campaign(World):
+    patience_seconds = 120  # for the jobs to catch up
+
+    def __init__(self, lab, directory, seed):
+        super().__init__(lab, directory, flags=())
+        self.file, self.chance = directory / "runs.txt", random.Random(seed)
+        self.file.touch()
         self.claims = defaultdict(dict)  # by job and lease: (due second, attempt)
         self.states = {}
         self.faults = Counter()
         self.workers = []
-
-    def start(self, number):
-        arguments = ",".join(self.cluster.endpoints), str(self.file), str(CLOCK_ERRORS[number])
-        with self.file.with_name("workers.log").open("a") as log:
-            return subprocess.Popen(
-                [sys.executable, "-m", "tests.lab.campaigns.schedules.worker", *arguments], stderr=log
-            )
 
     def on_batch(self, batch):
         for event in batch.events:
@@ -54,39 +48,35 @@ class Campaign:
         fault = self.chance.choice(["killed workers", "paused workers"] * 2 + ["killed leaders"])
         self.faults[fault] += 1
         busy = [int(line[6]) for line in self.lines()[-3:] if line[0] == "begin"]
-        numbers = [number for number, worker in enumerate(self.workers) if worker.pid in busy]
+        numbers = [number for number, worker in enumerate(self.workers) if worker.process.pid in busy]
         number = self.chance.choice(numbers or range(5))
         worker = self.workers[number]
-        assert worker.poll() is None, "a worker has ended by itself"
+        assert worker.exit_code() is None, worker.last_words()
         if fault == "killed leaders":
-            self.cluster.kill(leader := self.cluster.leader())
+            (leader := self.nodes.by_name[self.leader()]).kill()
             time.sleep(self.chance.uniform(0, 2))
-            self.cluster.start(leader)
+            leader.start()
         elif fault == "killed workers":
-            worker.kill()
-            worker.wait()
-            self.workers[number] = self.start(number)
+            worker.restart()
         else:
-            worker.send_signal(signal.SIGSTOP)
+            worker.pause()
             time.sleep(self.chance.uniform(0.5, 6))
-            worker.send_signal(signal.SIGCONT)
+            worker.resume()
 
     def run(self, seconds):
         """Returns the last due second that is judged."""
-        try:
-            self.workers += [self.start(number) for number in range(5)]
-            until = time.time() + seconds
-            while time.time() < until:
-                time.sleep(self.chance.uniform(2, 5))
-                self.harm()
-            while not all(self.is_past(name, until) for name in JOBS):
-                assert time.time() < until + CATCH_UP_SECONDS, f"the jobs do not catch up: {self.states}"
-                time.sleep(0.2)
-            return int(until)
-        finally:
-            for worker in self.workers:
-                worker.kill()
-                worker.wait()
+        words = *PYTHON, "tests.lab.campaigns.schedules.worker", self.endpoints, self.file
+        self.workers = [self.start(APPS, "workers", *words, error) for error in CLOCK_ERRORS]
+        until = time.time() + seconds
+        while time.time() < until:
+            time.sleep(self.chance.uniform(2, 5))
+            self.harm()
+        self.until(
+            lambda: all(self.is_past(name, until) for name in JOBS), lambda: f"the jobs: {self.states}"
+        )
+        for worker in self.workers:
+            worker.kill()
+        return int(until)
 
     def is_past(self, name, until):
         state = self.states[name]
@@ -118,27 +108,24 @@ class Campaign:
         return [f"{name}: {problem}" for problem, is_found in problems.items() if is_found]
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--minutes", type=float, default=5)
-    parser.add_argument("--seed", type=int, default=random.randrange(10**6))
-    options = parser.parse_args()
-    print("seed", options.seed, flush=True)
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        ClusterForTests(Path(folder)) as cluster,
-        Client(cluster.endpoints) as client,
-    ):
-        (file := Path(folder, "runs.txt")).touch()
-        campaign = Campaign(cluster, file, options.seed)
-        with client.watch("/jobs/", prefix=True, deletes=False, on_batch=campaign.on_batch):
-            last = campaign.run(60 * options.minutes)
+def play(seed, directory, seconds):
+    with open_lab(directory, APPS, isolated=False) as lab:
+        campaign = Campaign(lab, directory, seed)
+        campaign.begin()
+        with (
+            Client(campaign.endpoints.split(",")) as client,
+            client.watch("/jobs/", prefix=True, deletes=False, on_batch=campaign.on_batch),
+        ):
+            last = campaign.run(seconds)
         print(", ".join(f"{count} {fault}" for fault, count in sorted(campaign.faults.items())))
         problems = [problem for name in JOBS for problem in campaign.judge(name, last)]
-        if problems:
-            print(file.with_name("workers.log").read_text()[-5000:])
-    print("\n".join(problems) or "no problem was found")
-    return bool(problems)
+        return problems + campaign.complaints_of_processes()
+
+
+def main():
+    command = Command("tests.lab.campaigns.schedules", __doc__, minutes=5)
+    options = command.parse_args()
+    return command.play(partial(play, seconds=60 * options.minutes), options.seed)
 
 
 if __name__ == "__main__":

@@ -21,17 +21,12 @@ the load average, and says if a program was held up. Options replace what a seed
 """
 
 import argparse
-import re
-import shutil
-import signal
 import sys
-import tempfile
-import time
 from pathlib import Path
-from random import SystemRandom
 
 from tests.lab.campaigns.slow.draw import ARRIVALS, KINDS, PLACES, PROGRAMS, draw
 from tests.lab.campaigns.slow.world import Product, play
+from tests.lab.command import Command
 
 
 def programs(text: str) -> tuple[str, ...]:
@@ -40,14 +35,8 @@ def programs(text: str) -> tuple[str, ...]:
     return tuple(names)
 
 
-def make_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.lab.campaigns.slow",
-        description=__doc__,
-        formatter_class=argparse.RawTextHelpFormatter,
-    )
-    parser.add_argument("--minutes", type=float, default=30.0, help="0 runs one seed; by default %(default)g")
-    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000), help="the first one")
+def make_parser() -> Command:
+    parser = Command("tests.lab.campaigns.slow", __doc__, minutes=30)
     parser.add_argument("--tree", type=Path, default=Product().tree, help="another checkout of the product")
     parser.add_argument("--python", default=sys.executable, help="the interpreter that runs the product")
     force = parser.add_argument_group("in place of what a seed draws", argument_default=argparse.SUPPRESS)
@@ -77,26 +66,16 @@ def main() -> int:
     parser = make_parser()
     forced = vars(parser.parse_args())
     product = Product(forced.pop("tree").resolve(), forced.pop("python"))
-    first, until = forced.pop("seed"), time.monotonic() + forced.pop("minutes") * 60
+    first, minutes = forced.pop("seed"), forced.pop("minutes")
     if forced.keys() & {"size", "crowd", "arrival"} and "kind" not in forced:
         parser.error("--size, --crowd and --arrival need --kind")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))  # so that the cgroups are removed
-    options = re.sub(r" --(minutes|seed)[ =]\S+", "", " ".join(["", *sys.argv[1:]]))
-    seed, failures = first, 0
-    while seed == first or time.monotonic() < until:
-        trial, directory = draw(seed, **forced), Path(tempfile.mkdtemp(prefix=f"assent-slow-{seed}-"))
-        outcome = play(trial, product, directory)
-        complaints = outcome.safety + outcome.promise
-        verdict = "FAILED" if complaints else "passed"
-        print(f"seed {seed} {verdict}: {trial}: {outcome.summary}", *complaints, sep="\n  ", flush=True)
-        if complaints:
-            again = f"{parser.prog}{options} --minutes 0 --seed {seed}"
-            print(f"  logs: {directory}\n  again: {again}", flush=True)
-        else:
-            shutil.rmtree(directory)
-        seed, failures = seed + 1, failures + bool(complaints)
-    print(f"{seed - first} seeds, {failures} failures")
-    return 1 if failures else 0
+
+    def play_seed(seed: int, directory: Path) -> list[str]:
+        outcome = play(trial := draw(seed, **forced), product, directory)
+        print(f"  {trial}: {outcome.summary}")
+        return outcome.safety + outcome.promise
+
+    return parser.play_seeds(play_seed, first, minutes)
 
 
 if __name__ == "__main__":

@@ -10,10 +10,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Any
 
 from bench.deployed.programs import go_load
-from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from tests.harness.balancer import Balancer
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.campaigns.slow import judge, quota
@@ -22,17 +20,16 @@ from tests.lab.campaigns.slow.judge import CROWD, SETTLED
 from tests.lab.campaigns.slow.plan import BASE, PASSWORD, Plan
 from tests.lab.files import read_whole, write_whole
 from tests.lab.hosts import ROOT, Host, Lab
-from tests.lab.processes import ETCD_PORT, WATCH_PORT, Nodes, Supervised
+from tests.lab.processes import ETCD_PORT, WATCH_PORT, Supervised
 from tests.lab.records import Round, read_round
-from tests.lab.run import NODES, WITNESS
 from tests.lab.switch import Settings
+from tests.lab.world import PYTHON, WITNESS, World, open_lab
 from tests.promises.docs.zeromq_programs import EXAMPLE, pointed_at
 
 APPS = "apps"  # the host of all programs and proxies
 HOLDS = {"blocking": 3, "async": 3, "go": 3, "plain": 2, CROWD: 1, SETTLED: 1}  # of each client, throughout
 SETTLED_CLIENTS = 20
 NORMAL_SPAN_SECONDS = 6.0  # for which the programs go on once they must be back to normal
-WAIT_SECONDS = 90.0  # for what needs no slow node; only ends a trial that hangs
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +55,10 @@ class Outcome:
 
 
 def play(trial: Trial, product: Product, directory: Path) -> Outcome:
-    hosts = [*NODES[: trial.nodes], APPS, WITNESS]
     # Late packets need the lab's own network. The relays that delay answers run here, so they need loopback.
     isolated = {"network": True, "delay": False}.get(trial.kind)
-    with ExitStack() as relays, Lab(directory / "hosts", hosts, isolated=isolated, disk_bytes=1 << 30) as lab:
-        world = World(lab, directory, trial, product, relays)
+    with ExitStack() as relays, open_lab(directory, APPS, isolated=isolated) as lab:
+        world = Scenario(lab, directory, trial, product, relays)
         try:
             world.play()
         except WaitedInVain as error:
@@ -72,26 +68,19 @@ def play(trial: Trial, product: Product, directory: Path) -> Outcome:
     return world.outcome
 
 
-class World:
+class Scenario(World):
     """Owns the processes of one trial."""
 
     def __init__(self, lab: Lab, directory: Path, trial: Trial, product: Product, relays: ExitStack) -> None:
-        self._lab, self._directory, self._trial = lab, directory, trial
+        self._trial = trial
         self._python = product.words(directory)
         flags = ["--memory-mib=600"] if trial.kind == "read" else []
         if trial.election_timeout_ms:
             flags.append(f"--election-timeout-ms={trial.election_timeout_ms}")
-        hosts, status = [lab.hosts[name] for name in NODES[: trial.nodes]], directory / "status.json"
-        options: dict[str, Any] = {"program": "tests.lab.ailing_node", "python": self._python, "flags": flags}
-        self._with_keys: list[str] = []  # the words before a client's command
-        if trial.is_encrypted:
-            keys, options["keys"] = ClusterKeys(new_pair()), directory / "cluster.key"
-            write_cluster_keys(options["keys"], keys)
-            write_client_keys(directory / "root.key", keys.root_client())
-            self._with_keys = ["env", f"ASSENT_KEYS={directory / 'root.key'}"]
-        self._nodes = Nodes(hosts, directory, status, has_names=False, **options)
+        options = {"program": "tests.lab.ailing_node", "python": self._python, "flags": flags}
+        super().__init__(lab, directory, size=trial.nodes, has_keys=trial.is_encrypted, **options)
         self._relays: dict[str, list[Balancer]] = {}  # by node: before its client port and its watch port
-        places = [self._place_of(each, relays) for each in hosts]
+        places = [self._place_of(each, relays) for each in self.hosts]
         self._endpoints = [client for client, _ in places]
         example = (product.tree / EXAMPLE.relative_to(ROOT)).read_text() if "plain" in trial.programs else ""
         (directory / EXAMPLE.name).write_text(pointed_at(places, example))
@@ -104,41 +93,34 @@ class World:
 
     def _place_of(self, host: Host, relays: ExitStack) -> tuple[str, str]:
         """Returns the endpoints at which programs reach a node, and makes the node advertise them."""
-        client, watch = self._nodes.endpoints[host.name], f"tcp://{host.address}:{WATCH_PORT}"
+        client, watch = self.nodes.endpoints[host.name], f"tcp://{host.address}:{WATCH_PORT}"
         if self._trial.kind == "delay":
             ways = [relays.enter_context(Balancer([each], host=host.address)) for each in (client, watch)]
             self._relays[host.name] = ways
             client, watch = (way.endpoint for way in ways)
-            self._nodes.by_name[host.name].arguments += [
-                "--advertise-client",
-                client,
-                "--advertise-watch",
-                watch,
-            ]
+            flags = "--advertise-client", client, "--advertise-watch", watch
+            self.nodes.by_name[host.name].arguments += flags
         return client, watch
 
     def play(self) -> None:
         trial = self._trial
-        for node in self._nodes.by_name.values():
-            node.start()
-        self._witness("status")
-        self._agree()
+        self.begin()
         if trial.has_logins:
             self._errand("logins")
         slow, lagging = self._choose_nodes()
         if trial.kind == "read":
-            self._nodes.by_name[lagging].kill()
+            self.nodes.by_name[lagging].kill()
         self._first_revision = self._errand("fill" if trial.kind == "read" else "begin")
         self._settle()
         term, began = self._term(), time.monotonic()
         with ExitStack() as stack:
             for name in slow:
                 stack.enter_context(self._slowed(name))
-            self._nodes.by_name[lagging].start()
+            self.nodes.by_name[lagging].start()
             self._arrive(slow)
             time.sleep(max(0.0, began + trial.seconds - time.monotonic()))
         healed = time.monotonic()
-        write_whole(self._directory / "times.json", {"began": began, "healed": healed, "slow": slow})
+        write_whole(self.directory / "times.json", {"began": began, "healed": healed, "slow": slow})
         time.sleep(judge.RECOVERY_SECONDS + NORMAL_SPAN_SECONDS)
         elections = self._term() - term
         try:
@@ -153,43 +135,32 @@ class World:
 
     # ---- processes
 
-    def _start(self, host: str, name: str, *words: object) -> Supervised:
-        command = [*self._with_keys, *map(str, words)]
-        process = Supervised(self._lab.hosts[host], command, self._directory / f"{name}.log")
-        process.start()
-        return process
-
     def _finish(self, process: Supervised) -> None:
         wait_for(lambda: process.exit_code() is not None, f"the end of {process.log.stem}", seconds=300)
         if process.exit_code():
             raise WaitedInVain(f"{process.log.stem} failed:\n{process.log_tail()}")
 
-    def _witness(self, task: str, **fields: object) -> Supervised:
-        plan, answer = self._directory / f"{task}.plan", self._directory / f"{task}.json"
-        write_whole(plan, {"endpoints": self._nodes.endpoints, "answer": str(answer), **fields})
-        return self._start(WITNESS, task, sys.executable, "-m", "tests.lab.witness", task, plan)
-
     def _errand(self, name: str) -> int:
-        words = sys.executable, "-m", "tests.lab.campaigns.slow.errands", name, *self._endpoints
-        self._finish(process := self._start(WITNESS, name, *words))
+        words = *PYTHON, "tests.lab.campaigns.slow.errands", name, *self._endpoints
+        self._finish(process := self.start(WITNESS, name, *words))
         return int(process.log_tail().split()[-1])
 
     def _start_proxy(self, name: str) -> str:
-        address = f"{self._lab.hosts[APPS].address}:{ETCD_PORT + len(self._proxies)}"
+        address = f"{self.lab.hosts[APPS].address}:{ETCD_PORT + len(self._proxies)}"
         flags = "--insecure", f"--listen={address}", f"--endpoints={','.join(self._endpoints)}"
-        self._proxies.append(self._start(APPS, name, *self._python, "-m", "kvstore.cli", "etcd", *flags))
+        self._proxies.append(self.start(APPS, name, *self._python, "-m", "kvstore.cli", "etcd", *flags))
         return address
 
     def _run(self, name: str, kind: str, endpoints: Sequence[str], clients: int = 1) -> Supervised:
-        trial, path = self._trial, self._directory / f"{name}.plan"
+        trial, path = self._trial, self.directory / f"{name}.plan"
         pause_seconds = 1.0 if trial.kind in ("quota", "crowd") else 0.4
-        known = name, kind, trial.seed, list(endpoints), str(self._directory), self._first_revision
+        known = name, kind, trial.seed, list(endpoints), str(self.directory), self._first_revision
         password = PASSWORD if trial.has_logins else ""
         write_whole(path, asdict(Plan(*known, trial.patience_of(name), pause_seconds, clients, password)))
         if kind == "go":
-            return self._start(APPS, name, self._go, path)
+            return self.start(APPS, name, self._go, path)
         module = "plain_program" if kind == "plain" else "own_program"
-        return self._start(APPS, name, *self._python, "-m", f"tests.lab.campaigns.slow.{module}", path)
+        return self.start(APPS, name, *self._python, "-m", f"tests.lab.campaigns.slow.{module}", path)
 
     def _add(self, kind: str, prefix: str = "", clients: int = 1) -> None:
         name, endpoints = prefix + kind, self._endpoints
@@ -218,10 +189,10 @@ class World:
             return [name for name, wanted in self._holds.items() if held[name] < wanted] + watches
 
         def are_settled() -> bool:
-            time.sleep(0.5)  # each look reads all notebooks
+            time.sleep(0.3)  # each look reads all notebooks
             return not unsettled()
 
-        wait_for(are_settled, lambda: f"{unsettled()} to settle", seconds=WAIT_SECONDS)
+        self.until(are_settled, lambda: f"{unsettled()} to settle")
 
     def _arrive(self, slow: Sequence[str]) -> None:
         trial = self._trial
@@ -229,7 +200,7 @@ class World:
             self._add(kind, "late-")
         if trial.arrival == "starts":
             self._add(CROWD, clients=trial.crowd)
-            history = self._directory / f"0001-{CROWD}.history"
+            history = self.directory / f"0001-{CROWD}.history"
             wait_for(lambda: history.exists() and history.stat().st_size, "the first call of the crowd")
         elif trial.arrival == "reconnects" and (process := self._programs[CROWD].process):
             process.send_signal(signal.SIGUSR1)
@@ -242,38 +213,34 @@ class World:
     def _order(self, answer: str, **orders: int) -> None:
         def silent() -> list[str]:
             running = [name for name, each in self._programs.items() if each.exit_code() is None]
-            return [name for name in running if not (self._directory / f"{name}.{answer}").exists()]
+            return [name for name in running if not (self.directory / f"{name}.{answer}").exists()]
 
-        write_whole(self._directory / "orders.json", orders)
-        wait_for(lambda: not silent(), lambda: f"{silent()} to have {answer} all", seconds=WAIT_SECONDS)
+        write_whole(self.directory / "orders.json", orders)
+        self.until(lambda: not silent(), lambda: f"{silent()} to have {answer} all")
 
     # ---- nodes and their slowness
 
-    def _agree(self) -> None:
-        since = time.monotonic()
-        wait_for(lambda: self._nodes.agreed_revision(since) is not None, "agreement", seconds=WAIT_SECONDS)
-
     def _term(self) -> int:
         def terms() -> list[int]:
-            return [status["term"] for status in self._nodes.statuses().values() if status]
+            return [status["term"] for status in self.nodes.statuses().values() if status]
 
         return max(wait_for(terms, "the status of a node"))
 
     def _pid(self, name: str) -> int:
-        process = self._nodes.by_name[name].process
+        process = self.nodes.by_name[name].process
         assert process is not None, f"{name} does not run"
         return process.pid
 
     def _choose_nodes(self) -> tuple[list[str], str]:
         """Returns the nodes that are to be slow, and a follower if there is one."""
-        leader = wait_for(self._nodes.leader, "a leader")
-        follower = next((name for name in self._nodes.by_name if name != leader), leader)
-        places = {"all": list(self._nodes.by_name), "leader": [leader], "follower": [follower]}
+        leader = self.leader()
+        follower = next((name for name in self.nodes.by_name if name != leader), leader)
+        places = {"all": list(self.nodes.by_name), "leader": [leader], "follower": [follower]}
         return places[self._trial.place], follower
 
     @contextmanager
     def _slowed(self, name: str) -> Iterator[None]:
-        kind, size, host = self._trial.kind, self._trial.size, self._lab.hosts[name]
+        kind, size, host = self._trial.kind, self._trial.size, self.lab.hosts[name]
         disk = host.outside(host.directory / "slow")
         with ExitStack() as stack:
             if kind == "delay":
@@ -282,8 +249,8 @@ class World:
                     stack.callback(setattr, relay, "delay_seconds", 0.0)
             elif kind == "network":
                 for link in (APPS, name), (name, APPS):
-                    self._lab.switch.change(*link, Settings(delay_seconds=size / 2))
-                    stack.callback(self._lab.switch.change, *link)
+                    self.lab.switch.change(*link, Settings(delay_seconds=size / 2))
+                    stack.callback(self.lab.switch.change, *link)
             elif kind in ("sync", "read"):
                 write_whole(
                     disk, {"seconds": size} if kind == "sync" else {"read_bytes_per_second": size * 2**20}
@@ -296,7 +263,7 @@ class World:
     # ---- the verdict
 
     def _round(self) -> Round:
-        return read_round(self._directory.glob("0001-*.history"))
+        return read_round(self.directory.glob("0001-*.history"))
 
     def _summary(self, facts: judge.Facts) -> str:
         done = [call.seen for call in facts.round.calls if call.seen.is_done]
@@ -314,15 +281,13 @@ class World:
             if program.exit_code() is None:
                 program.kill()
         fields = {"round": 1, "base": BASE, "first_revision": self._first_revision}
-        self._finish(
-            self._witness("judge", directory=str(self._directory), heard_revision=heard_revision, **fields)
-        )
-        for check, complaints in read_whole(self._directory / "judge.json")["complaints"].items():
+        self._finish(self.witness("judge", heard_revision=heard_revision, **fields))
+        for check, complaints in read_whole(self.directory / "judge.json")["complaints"].items():
             self.outcome.safety += [f"[safety: {check}] {each[:400]}" for each in complaints]
-        self.outcome.safety += [f"[safety: nodes] {each}" for each in self._nodes.complaints()]
+        self.outcome.safety += [f"[safety: nodes] {each}" for each in self.nodes.complaints()]
 
     def note_ends(self) -> None:
-        for each in (*self._nodes.by_name.values(), *self._proxies, *self._programs.values()):
+        for each in (*self.nodes.by_name.values(), *self._proxies, *self._programs.values()):
             if (code := each.exit_code()) is not None:
                 last_words = each.log_tail().rpartition("\n")[2]
                 self.outcome.promise.append(

@@ -15,20 +15,18 @@ A run also fails if it had no writer that changed nodes, no refused fenced write
 list anew.
 """
 
-import argparse
-import shutil
 import sys
-import tempfile
 import time
-from pathlib import Path
-from random import Random, SystemRandom
+from functools import partial
+from random import Random
 
 from tests.lab.campaigns.zeromq.judge import counts
-from tests.lab.campaigns.zeromq.world import CLIENTS, HOSTS, World
-from tests.lab.hosts import Lab
+from tests.lab.campaigns.zeromq.world import CLIENTS, Scenario
+from tests.lab.command import Command
+from tests.lab.world import open_lab
 
 
-def play(world, seconds):
+def strike(world, seconds):
     began, faults, is_first_round = time.monotonic(), world.draw_round(), True
     while is_first_round or time.monotonic() < began + seconds:
         world.wait_for_service()
@@ -40,27 +38,22 @@ def play(world, seconds):
             faults, is_first_round = world.draw_round(), False
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.lab.campaigns.zeromq", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=15.0, help="0 plays each fault once")
-    parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1_000_000))
-    options = parser.parse_args()
-    directory = Path(tempfile.mkdtemp(prefix="assent-zeromq-"))
-    print(f"seed {options.seed}, logs in {directory}", flush=True)
-    with Lab(directory / "hosts", HOSTS, isolated=True, disk_bytes=1 << 30) as lab:
-        world = World(lab, directory, Random(options.seed))
+def play(seed, directory, seconds):
+    with open_lab(directory, *CLIENTS) as lab:
+        world = Scenario(lab, directory, Random(seed))
         world.begin()
-        play(world, options.minutes * 60)
+        strike(world, seconds)
         world.end()
         complaints = world.complaints()
     for host in CLIENTS:
         print(f"{host}:", ", ".join(f"{n} {what}" for what, n in sorted(counts(world.notes(host)).items())))
-    for check, found in complaints.items():
-        print(f"{check}: {len(found)} complaints", *found[:10], sep="\n  ")
-    if any(complaints.values()):
-        return 1
-    shutil.rmtree(directory)
-    return 0
+    return [f"{check}: {each}" for check, found in complaints.items() for each in found[:10]]
+
+
+def main() -> int:
+    command = Command("tests.lab.campaigns.zeromq", __doc__, minutes=15)
+    options = command.parse_args()
+    return command.play(partial(play, seconds=60 * options.minutes), options.seed)
 
 
 if __name__ == "__main__":

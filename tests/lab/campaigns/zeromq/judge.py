@@ -1,6 +1,8 @@
-"""Compares the notes of the workers with the store's history. Knows no process. Checks yield complaints."""
+"""The campaign's checks beyond those of tests/lab/notes.py. Knows no process. Checks yield complaints."""
 
-from collections import Counter, defaultdict
+from collections import Counter
+
+from tests.lab.notes import of_kind
 
 FOLLOWED = "/app/"
 COUNTER, FENCED, LOCK = "/app/counter", "/app/fenced", "/app/lock"
@@ -9,53 +11,11 @@ NEEDED = ("write ok", "write outcome_unknown", "increment ok", "fenced ok", "fen
 NEEDED += ("work", "put", "delete", "new list", "other node")
 
 
-def of_kind(kind, notes):
-    return [each for each in notes if each["kind"] == kind]
-
-
-def lost_writes(history, notes):
-    """Each key has one writer, whose values are rising numbers."""
-    outcomes = {(each["key"], each["number"]): each["outcome"] for each in of_kind("write", notes)}
-    newest = {key: 0 for key, _ in outcomes}  # of the acknowledged values so far
-    missing = {write for write, outcome in outcomes.items() if outcome == "ok"}
-    for event in history:
-        if (key := event["key"]) in newest:
-            number = int(event["value"])
-            outcome = outcomes.get((key, number))
-            missing.discard((key, number))
-            if number < newest[key] and outcome not in ("outcome_unknown", "timeout"):
-                yield f"{key}: {number} replaced the acknowledged {newest[key]} at {event['revision']}"
-            if outcome == "ok":
-                newest[key] = max(newest[key], number)
-    for key, number in sorted(missing):
-        yield f"{key}: the acknowledged {number} was never stored"
-
-
-def repeated_writes(history, notes):
-    keys = {each["key"] for each in of_kind("write", notes)}
-    stored = Counter((event["key"], event["value"]) for event in history if event["key"] in keys)
-    for (key, value), times in stored.items():
-        if times > 1:
-            yield f"{key}: {value} was stored {times} times"
-
-
 def wrong_count(history, notes):
     outcomes = Counter(each["outcome"] for each in of_kind("increment", notes))
     count, known, unknown = int(state(history).get(COUNTER, 0)), outcomes["ok"], outcomes["outcome_unknown"]
     if not known <= count <= known + unknown:
         yield f"the counter is {count} after {known} acknowledged and {unknown} unknown increments"
-
-
-def overlaps(notes, paused_tokens):
-    times = defaultdict(list)
-    for each in of_kind("work", notes):
-        if each["token"] not in paused_tokens:
-            times[f"{each['host']} with token {each['token']}"].append(each["at"])
-    until, earlier = 0, ""
-    for began, ended, holder in sorted((min(at), max(at), holder) for holder, at in times.items()):
-        if began < until:
-            yield f"{earlier} worked on for {until - began:.1f} s after {holder} got the lock"
-        until, earlier = max((until, earlier), (ended, holder))
 
 
 def late_fenced_writes(history):

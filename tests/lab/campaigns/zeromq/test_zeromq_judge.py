@@ -1,6 +1,7 @@
 """Each check of the campaign accepts a right run, and refuses a wrong one."""
 
 from tests.lab.campaigns.zeromq import judge
+from tests.lab.notes import complaints_of_notes
 
 
 def history(*changes):
@@ -17,16 +18,20 @@ def test_only_a_write_of_unknown_outcome_may_come_late_or_never():
             {"kind": "write", "key": "/a", "number": number, "outcome": outcome}
             for number, outcome in ((1, first_outcome), (2, "ok"))
         ]
-        return any(judge.lost_writes(history(*(("/a", each) for each in stored)), notes))
+        found = complaints_of_notes(history(*(("/a", each) for each in stored)), notes)
+        return bool(found["nothing lost"] or found["late writes"])
 
     assert [is_wrong(stored, "ok") for stored in ("12", "121", "2")] == [False, True, True]
     assert [is_wrong(stored, "outcome_unknown") for stored in ("21", "2", "1")] == [False, False, True]
 
 
 def test_no_write_may_be_stored_twice():
-    notes = [{"kind": "write", "key": "/a"}]
-    assert not any(judge.repeated_writes(history(("/a", "9"), ("/a", "10"), ("/b", "1"), ("/b", "1")), notes))
-    assert any(judge.repeated_writes(history(("/a", "9"), ("/a", "9"), ("/a", "10")), notes))
+    def is_wrong(*changes):
+        notes = [{"kind": "write", "key": key, "number": 9, "outcome": "ok"} for key in ("/a", "/c")]
+        return any(complaints_of_notes(history(*changes), notes)["exactly once"])
+
+    assert not is_wrong(("/a", "9"), ("/a", "10"), ("/b", "1"), ("/b", "1"), ("/c", "9"))
+    assert is_wrong(("/a", "9"), ("/a", "9"), ("/a", "10"))
 
 
 def test_the_counter_has_two_bounds():
@@ -38,7 +43,11 @@ def test_the_counter_has_two_bounds():
 def test_only_a_paused_holder_may_overlap_with_others():
     tokens = [1, 2, 2, 3, 3, 1, 4]
     notes = [{"kind": "work", "host": "js", "token": token, "at": at} for at, token in enumerate(tokens)]
-    assert [len(list(judge.overlaps(notes, paused))) for paused in ([], [2], [1])] == [2, 1, 0]
+    assert [len(complaints_of_notes([], notes, paused)["one holder"]) for paused in ([], [2], [1])] == [
+        2,
+        1,
+        0,
+    ]
 
 
 def test_only_the_oldest_contender_may_write():

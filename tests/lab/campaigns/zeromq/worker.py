@@ -5,7 +5,6 @@ The directory has a copy of examples/plain_zeromq.py. `worker.mjs` has the same 
 
 import importlib
 import itertools
-import json
 import os
 import sys
 import threading
@@ -15,15 +14,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.lab.campaigns.zeromq.judge import COUNTER, FENCED, FOLLOWED, LOCK
+from tests.lab.notes import note
 lazy from kvstore.client import Client
 lazy from kvstore.errors import AssentError
 
 VALUE_BYTES = 400  # more than any packet of a handshake, so that a fault can hold up just the puts
 COMPACT_SECONDS = 15
-
-
-def note(kind, **fields):
-    os.write(1, json.dumps({"kind": kind, **fields}).encode() + b"\n")
 
 
 def outcome(plain, call, *arguments, **fields):
@@ -76,7 +72,7 @@ def working(token):
 
     def tick():
         while not done.is_set():
-            note("work", token=token, at=time.monotonic())
+            note("work", token=token)
             done.wait(0.1)
 
     (thread := threading.Thread(target=tick)).start()

@@ -1,90 +1,77 @@
 """Three nodes and the workers on hosts of the lab, and their faults. Each fault heals before the next one."""
 
-import json
 import shutil
-import sys
-import time
 from functools import partial
 from pathlib import Path
 
 from tests.harness.waiting import WaitedInVain, wait_for
 from tests.lab.campaigns.zeromq import judge
 from tests.lab.campaigns.zeromq.worker import COMPACT_SECONDS, VALUE_BYTES
-from tests.lab.files import write_whole
-from tests.lab.processes import WATCH_PORT, Nodes, Supervised
-from tests.lab.run import NODES, WITNESS
+from tests.lab.notes import complaints_of_notes, read_notes
+from tests.lab.processes import WATCH_PORT
 from tests.lab.switch import Settings
+from tests.lab.world import ASSENT, NODES, PYTHON, WITNESS, World
 from tests.promises.docs.zeromq_programs import EXAMPLE, pointed_at
 from tests.system.node import package
 
 LANGUAGES = ("python", "js")  # each is also the name of a host
 CLIENTS = (*LANGUAGES, "cli")
-HOSTS = (*NODES, *CLIENTS, WITNESS)
 MAY_END = ("python-hold", "cli-hold")  # in Node.js, a lost lock ends no process
 LATE_SECONDS = 2
 SILENCE_SECONDS = 12  # longer than a client waits for one node, but nodes still keep the connection
-PATIENCE_SECONDS = 180  # longer than the leases of two dead contenders
 
 
-class World:
+class Scenario(World):
     """Owns the processes of a run."""
 
+    patience_seconds = 180  # longer than the leases of two dead contenders
+
     def __init__(self, lab, directory, rng):
-        self._lab, self._directory, self._rng = lab, directory, rng
-        hosts, status = [lab.hosts[name] for name in NODES], directory / "status.json"
-        self._nodes = Nodes(hosts, directory, status, has_names=False)
+        super().__init__(lab, directory)
+        self._rng = rng
         self._workers = {}  # by host and role
         self._paused_tokens = set()
         self._last_revision = 0
-        places = [(self._nodes.endpoints[each.name], f"tcp://{each.address}:{WATCH_PORT}") for each in hosts]
+        places = [
+            (self.nodes.endpoints[each.name], f"tcp://{each.address}:{WATCH_PORT}") for each in self.hosts
+        ]
         (directory / EXAMPLE.name).write_text(pointed_at(places, EXAMPLE.read_text()))
         shutil.copy(Path(__file__).with_name("worker.mjs"), directory)
         package.install(directory, package.pack(package.build(directory / "source"), directory))
-        write_whole(directory / "plan.json", {"endpoints": self._nodes.endpoints, "answer": str(status)})
 
     def begin(self):
-        directory, python = self._directory, [sys.executable, "-m"]
-        worker = [*python, "tests.lab.campaigns.zeromq.worker", directory]
-        self._start(WITNESS, "status", *python, "tests.lab.witness", "status", directory / "plan.json")
-        self.heal()
+        super().begin()
+        directory = self.directory
+        worker = [*PYTHON, "tests.lab.campaigns.zeromq.worker", directory]
         self._start(WITNESS, "record", *worker, "record")
-        endpoints = ",".join(self._nodes.endpoints.values())
         for role in ("follow", "write", "count", "hold"):
             self._start("python", role, *worker, role)
-            self._start("js", role, "node", directory / "worker.mjs", directory, role, endpoints)
-        assent = [*python, "kvstore.cli", "--endpoints", endpoints]
+            self._start("js", role, "node", directory / "worker.mjs", directory, role, self.endpoints)
+        assent = [*ASSENT, "--endpoints", self.endpoints]
         self._start("cli", "hold", *assent, "lock", judge.LOCK, "--", *worker, "command")
 
     def _start(self, host, role, *words):
-        log = self._directory / f"{host}-{role}.log"
-        self._workers[host, role] = Supervised(self._lab.hosts[host], list(map(str, words)), log)
-        self._workers[host, role].start()
+        self._workers[host, role] = self.start(host, f"{host}-{role}", *words)
 
     def notes(self, host, role="*"):
-        texts = [log.read_text() for log in self._directory.glob(f"{host}-{role}.log")]
-        lines = [line for text in texts for line in text.split("\n")[:-1]]
-        return [{"host": host, **json.loads(line)} for line in lines if line.startswith('{"kind"')]
+        return [each for log in self.directory.glob(f"{host}-{role}.log") for each in read_notes(log, host)]
 
-    def _pass(self, seconds):
-        """Lets time pass, and restarts holders as a supervisor would. No other process may end."""
-        until = time.monotonic() + seconds
-        while time.monotonic() < until:
-            time.sleep(0.2)
-            for each in (*self._workers.values(), *self._nodes.by_name.values()):
-                if each.exit_code() is not None:
-                    assert each.log.stem in MAY_END, f"{each.log.stem} ended:\n{each.log_tail()}"
-                    each.kill()
-                    each.start()
+    def supervise(self):
+        """Restarts holders as a supervisor would. No other process may end."""
+        for each in (*self._workers.values(), *self.nodes.by_name.values()):
+            if each.exit_code() is not None:
+                assert each.log.stem in MAY_END, each.last_words()
+                each.restart()
 
     def _next(self, host, role, **fields):
         """Waits for a new note with these fields."""
         known = len(self.notes(host, role))
 
         def look():
-            self._pass(0.5)
+            self.pass_time(0.3)  # each look reads a whole log
             return [each for each in self.notes(host, role)[known:] if fields.items() <= each.items()]
 
-        return wait_for(look, f"{fields} from {host}", seconds=PATIENCE_SECONDS)[-1]
+        return self.until(look, f"{fields} from {host}")[-1]
 
     # ---- faults
 
@@ -99,65 +86,60 @@ class World:
         return self._rng.sample(faults, len(faults))
 
     def _node(self, name):
-        return self._nodes.by_name[wait_for(self._nodes.leader, "a leader") if name == "leader" else name]
+        return self.nodes.by_name[self.leader() if name == "leader" else name]
 
     def kill(self, *names):
         for name in names:
             self._node(name).kill()
-        self._pass(self._rng.uniform(1, SILENCE_SECONDS))
+        self.pass_time(self._rng.uniform(1, SILENCE_SECONDS))
 
     def pause(self, name):
         self._node(name).pause()
-        self._pass(SILENCE_SECONDS)
+        self.pass_time(SILENCE_SECONDS)
 
     def cut(self, name):
         """Clients still reach the node."""
-        self._cut_from_nodes(self._node(name).name)
-        self._pass(SILENCE_SECONDS)
-
-    def _cut_from_nodes(self, host):
-        for node in set(NODES) - {host}:
-            self._lab.switch.cut(host, node)
-            self._lab.switch.cut(node, host)
+        self.cut_from_nodes(self._node(name).name)
+        self.pass_time(SILENCE_SECONDS)
 
     def _hold_up_puts(self, language):
         """Drops the large packets to the writers' node, and returns its name. TCP will send them again."""
         endpoint = self._next(language, "write", kind="write", outcome="ok")["node"]
-        [name] = [name for name in NODES if self._nodes.endpoints[name] == endpoint]
-        self._lab.switch.change(language, name, Settings(largest_bytes=VALUE_BYTES))
-        self._pass(1)
+        [name] = [name for name in NODES if self.nodes.endpoints[name] == endpoint]
+        self.lab.switch.change(language, name, Settings(largest_bytes=VALUE_BYTES))
+        self.pass_time(1)
         return name
 
     def delay_puts(self, language):
         """Puts reach their node after the writer has repeated them elsewhere, and written newer values."""
         name = self._hold_up_puts(language)
-        self._lab.switch.change(language, name, Settings(delay_seconds=SILENCE_SECONDS))
-        self._pass(SILENCE_SECONDS + 3)
+        self.lab.switch.change(language, name, Settings(delay_seconds=SILENCE_SECONDS))
+        self.pass_time(SILENCE_SECONDS + 3)
 
     def pause_node_with_puts(self, language):
         """The node wakes up with old puts in its sockets."""
         self._node(self._hold_up_puts(language)).pause()
-        self._lab.switch.heal()
-        self._pass(SILENCE_SECONDS)
+        self.lab.switch.heal()
+        self.pass_time(SILENCE_SECONDS)
 
     def _keep_in_lock(self, language):
-        (self._directory / f"stay-{language}").touch()
+        (self.directory / f"stay-{language}").touch()
         return self._next(language, "hold", kind="stay")["token"]
 
     def delay_answers(self, language):
         """All answers are late. The host must still get the lock, keep it for several leases, and write."""
         for node in NODES:
-            self._lab.switch.change(node, language, Settings(delay_seconds=LATE_SECONDS))
+            self.lab.switch.change(node, language, Settings(delay_seconds=LATE_SECONDS))
         token = self._keep_in_lock(language)
-        self._pass(2 * SILENCE_SECONDS)
+        self.pass_time(2 * SILENCE_SECONDS)
         assert self._next(language, "hold", kind="stay")["token"] == token, "late answers have cost the lock"
         self.wait_for_service()
 
     def cut_holder(self, language):
         """Lasts until the history of the host's follower is compacted, and `assent lock` has the lock."""
         self._keep_in_lock(language)
-        self._cut_from_nodes(language)
-        self._pass(3 * COMPACT_SECONDS)
+        self.cut_from_nodes(language)
+        self.pass_time(3 * COMPACT_SECONDS)
         self._next("cli", "hold", kind="work")
 
     def pause_holder(self, language):
@@ -165,17 +147,14 @@ class World:
         self._workers[language, "hold"].pause()
         self._next("cli", "hold", kind="work")
         self._workers[language, "hold"].resume()
-        self._pass(1)
+        self.pass_time(1)
 
     def heal(self):
-        self._lab.switch.heal()
-        for path in self._directory.glob("stay-*"):
+        super().heal()
+        for path in self.directory.glob("stay-*"):
             path.unlink()
-        for node in self._nodes.by_name.values():
-            node.resume()
-            node.start()
-        self._pass(2)
-        wait_for(self._nodes.leader, "a leader")
+        self.pass_time(2)
+        self.leader()
 
     def wait_for_service(self):
         for language in LANGUAGES:
@@ -189,10 +168,11 @@ class World:
             self._next(host, "hold", kind="work")
         for host in CLIENTS:
             self._workers[host, "hold"].kill()
-        (self._directory / "stop").touch()
+        (self.directory / "stop").touch()
         for writer in [self._workers[each, role] for each in LANGUAGES for role in ("write", "count")]:
-            assert writer.process.wait(PATIENCE_SECONDS) == 0, writer.log_tail()
-        self._last_revision = wait_for(partial(self._nodes.agreed_revision, time.monotonic()), "agreement")
+            assert writer.process.wait(self.patience_seconds) == 0, writer.log_tail()
+            writer.kill()  # its end is no fault
+        self._last_revision = self.agree()
         wait_for(lambda: self.notes(WITNESS)[-1]["revision"] >= self._last_revision, "the whole history")
 
     def _following(self, language):
@@ -210,12 +190,10 @@ class World:
         """Returns the complaints of each check."""
         history, notes = self.notes(WITNESS), [each for host in CLIENTS for each in self.notes(host)]
         return {
-            "writes": list(judge.lost_writes(history, notes)),
-            "repetitions": list(judge.repeated_writes(history, notes)),
+            **complaints_of_notes(history, notes, self._paused_tokens),
             "counter": list(judge.wrong_count(history, notes)),
-            "holders": list(judge.overlaps(notes, self._paused_tokens)),
             "fenced writes": list(judge.late_fenced_writes(history)),
             **{f"follower in {each}": self._following(each) for each in LANGUAGES},
             **{f"coverage of {each}": judge.untried(self.notes(each)) for each in LANGUAGES},
-            "nodes": self._nodes.complaints(),
+            "nodes": self.nodes.complaints(),
         }
