@@ -95,4 +95,4 @@ jobs:
           python-version: "3.15"
       # The extra `test` has packages that these tests do not need, and that may not install here.
       - run: python -m pip install --constraint constraints.txt --editable . pytest pytest-xdist hypothesis gevent
-      - run: python -m pytest -n 4 tests/unit/kvstore/client
+      - run: python -m pytest -n 4 tests/unit/kvstore/client tests/system/programs

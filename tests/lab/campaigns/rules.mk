@@ -123,7 +123,7 @@ campaign-schedules: $(VENV)/.test
 ## cut off and cancelled; up to half an hour
 campaign-recipes: $(VENV)/.test
 	ASSENT_FIRST_SEED=$(FIRST) ASSENT_WORLD_SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) \
-	  tests/unit/kvstore/recipes/promises
+	  tests/unit/kvstore/recipes/promises tests/nightly/kvstore/recipes/promises
 
 ## [SECONDS=30] [FIRST=1] Send garbage to every socket of a cluster under load, for a minute; then
 ## search for habits of well-formed ZeroMQ clients that do harm
@@ -154,6 +154,7 @@ campaign-mutants: $(VENV)/.test
 campaign-coverage: $(VENV)/.test
 	$(BIN)/python -m pytest -n $(WORKERS) --cov=raft --cov-branch --cov-report=term-missing:skip-covered \
 	  --cov-fail-under=97 tests/unit/raft tests/unit/paper tests/unit/interaction tests/promises/golden \
+	  tests/system/raft tests/nightly/raft tests/nightly/golden \
 	  tests/unit/kvstore/node/test_*_cluster.py tests/unit/kvstore/node/test_members.py tests/unit/kvstore/backup \
 	  tests/unit/kvstore/cli/admin/test_disk.py tests/nightly/kvstore/cli/serve/test_refused_directories.py
 

@@ -26,6 +26,7 @@ WORKERS, BATCHES, BATCH_SECONDS = 4, 8, 1800
 # Of the recipes' tests, those in which the system matters: files, time zones, and a program's end.
 UNITS = (
     "tests/unit/kvstore/client/**/test_*.py",
+    "tests/system/programs/test_programs.py",
     "tests/unit/kvstore/recipes/test_cache_file.py",
     "tests/unit/kvstore/recipes/schedules/test_timetable.py",
     "tests/system/kvstore/recipes/schedules/test_schedule_exit.py",
