@@ -8,11 +8,10 @@ from pathlib import Path
 
 import msgpack
 import pytest
-from click.testing import CliRunner, Result
 
 from kvstore.backup.restorable_check import UnusableSnapshot
 from kvstore.backup.salvage import salvage
-from kvstore.cli import cli, exit_codes
+from kvstore.cli import exit_codes
 from kvstore.client.errors import SnapshotOfLaterVersion
 from kvstore.node.config.settings import derive_cluster_id
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
@@ -37,7 +36,7 @@ from tests.unit.kvstore.backup.damaged import (
     put_snapshot,
     state_at,
 )
-from tests.unit.kvstore.backup.salvaged import check, contents, restored
+from tests.unit.kvstore.backup.salvaged import check, contents, restored, run
 from tests.unit.kvstore.client.snapshot_nodes import Nodes
 from tests.unit.raft.lone_actor import Surroundings
 
@@ -52,12 +51,6 @@ UNUSABLE = {
 }
 EACH = pytest.mark.parametrize(("content", "reason"), UNUSABLE.values(), ids=UNUSABLE)
 LATER = f"has format version {FORMAT_VERSION + 1}, this program reads version {FORMAT_VERSION}"
-
-
-def run(*words: str | Path, expect: int) -> Result:
-    result = CliRunner().invoke(cli, [str(word) for word in words])
-    assert result.exit_code == expect, f"{words}: {result.output} {result.exception!r}"
-    return result
 
 
 def file_in(home: Path, index: int = AT) -> Path:

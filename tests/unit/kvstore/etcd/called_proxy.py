@@ -111,3 +111,16 @@ def with_proxy(scenario: Callable[[CalledProxy], Awaitable[None]], nodes: int = 
         for node in cluster.nodes.values():
             node.cluster_id = f"{CLUSTER_ID:016x}"
         asyncio.run(main())
+
+
+def count_values(called: CalledProxy, monkeypatch) -> list[int]:
+    """Returns a list that gets the number of values in each page that comes from the cluster."""
+    ask, counts = called.proxy.ask_page, []
+
+    async def counting(call, caller):
+        page = await ask(call, caller)
+        counts.append(sum(bool(item.value) for item in page.items))
+        return page
+
+    monkeypatch.setattr(called.proxy, "ask_page", counting)
+    return counts

@@ -4,6 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from kvstore.client import Client
 from kvstore.client.blocking import lowlevel
 from tests.harness.waiting import wait_for
 from tests.unit.kvstore.client.fake_server import Plan
@@ -15,6 +16,12 @@ from tests.unit.kvstore.recipes.timed_cluster import TimedCluster
 def cluster():
     with TimedCluster(lambda: lowlevel.time.time()) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.endpoints) as client:
+        yield client
 
 
 @pytest.fixture(params=CLIENTS)

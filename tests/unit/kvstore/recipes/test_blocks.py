@@ -30,12 +30,6 @@ STEPS = 25
 SEEDS = range(int(os.environ.get("ASSENT_BLOCK_SEEDS", 3)))
 
 
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
 def keys_of(found):
     return {item.key for item in found}
 

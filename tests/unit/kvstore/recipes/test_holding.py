@@ -5,15 +5,9 @@ import threading
 
 import pytest
 
-from kvstore.client import AsyncClient, Client, NotHeld
+from kvstore.client import AsyncClient, NotHeld
 from kvstore.recipes import Queue, ReadLock, Semaphore, WriteLock
 from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
 
 
 def test_threads_share_a_recipe_and_each_holds_a_place_of_its_own(client):

@@ -21,12 +21,6 @@ from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS
 ALL_KINDS = pytest.mark.parametrize("reentrant", [None, False, True])
 
 
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
 def enter(lock):
     with lock as held:
         return held.token

@@ -89,12 +89,6 @@ KINDS = {
 }
 
 
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
 def is_free(client):
     return not any(item.lease for item in client.prefix("/it/"))
 

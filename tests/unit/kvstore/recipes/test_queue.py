@@ -5,16 +5,10 @@ import threading
 
 import pytest
 
-from kvstore.client import AsyncClient, Client, NotHeld
+from kvstore.client import AsyncClient, NotHeld
 from kvstore.errors import AssentError
 from kvstore.recipes import Queue, QueueCounts, QueueEmpty
 from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
 
 
 @pytest.fixture

@@ -17,12 +17,6 @@ from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 
 
 @pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
-@pytest.fixture
 def clock(monkeypatch):
     """The date that the steps of both clients see."""
     clock = SimpleNamespace(now=1_800_000_000.0, monotonic=time.monotonic, sleep=time.sleep)

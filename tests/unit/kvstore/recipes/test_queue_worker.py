@@ -10,7 +10,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.base import codes
-from kvstore.client import AsyncClient, Client, Operation
+from kvstore.client import AsyncClient, Operation
 from kvstore.errors import ClientClosed, QuotaExceeded, TooLarge
 from kvstore.protocol.recipes import encode_ends
 from kvstore.recipes import Queue, QueueCounts, queue_slots, queue_worker
@@ -20,12 +20,6 @@ from tests.unit.kvstore.client.fake_server import Plan
 from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS
 
 EMPTY = QueueCounts(0, 0, 0, 0)
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
 
 
 class Desk:

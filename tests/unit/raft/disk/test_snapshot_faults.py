@@ -7,7 +7,6 @@ must tell the history that was acknowledged, perhaps more of what was appended, 
 import errno
 from pathlib import Path
 from random import Random
-from typing import NamedTuple
 
 import pytest
 
@@ -17,6 +16,7 @@ from raft.disk.data_directory import DataDirectory
 from raft.disk.durable_end import DURABLE_END_NAME
 from raft.disk.wal import WriteAheadLog
 from raft.storage import CorruptSnapshot, StorageFailed, snapshot_content
+from tests.simulator.faults.script import Known, past_of, state_of
 from tests.unit.raft.disk.simulated import PowerLoss, SimulatedDisk, compact_wholly
 
 HOME = Path("/data")
@@ -30,30 +30,8 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(raft.disk.snapshot_files, "CHUNK_BYTES", 700)
 
 
-class Known(NamedTuple):
-    """All that a node has to know: its term, its vote, and the terms and bodies of all entries ever."""
-
-    term: int
-    voted_for: str | None
-    past: tuple[tuple[int, bytes], ...]
-
-
 def body(index: int, term: int) -> bytes:
     return b"%d of %d;" % (index, term) * 12
-
-
-def state_of(past: tuple[tuple[int, bytes], ...]) -> bytes:
-    """What a state machine would put into its snapshot: here, everything."""
-    return b"".join(b"%d:%d:%s" % (term, len(data), data) for term, data in past)
-
-
-def past_of(content: bytes) -> tuple[tuple[int, bytes], ...]:
-    past = []
-    while content:
-        term, length, content = content.split(b":", 2)
-        past.append((int(term), content[: int(length)]))
-        content = content[int(length) :]
-    return tuple(past)
 
 
 class Life:

@@ -7,9 +7,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
-from kvstore.cli import cli, exit_codes
+from kvstore.cli import exit_codes
 from kvstore.cli.admin.wal import CLEAN, NOT_CLEAN, NOT_CLEAN_UP_TO
 from kvstore.node.config.settings import derive_cluster_id
 from raft.core.entries import EntryBatch, HardState
@@ -25,16 +24,11 @@ from tests.unit.kvstore.backup.damaged import (
     segments_in,
     state_at,
 )
+from tests.unit.kvstore.backup.salvaged import run
 
 GOLDEN = Path(__file__).parents[4] / "promises/golden"
 MEMBERS = {"n1": "tcp://127.0.0.1:1"}
 CLUSTER = f"{derive_cluster_id(MEMBERS):016x}"
-
-
-def run(*words: str | Path, expect: int = 0) -> Result:
-    result = CliRunner().invoke(cli, [str(word) for word in words])
-    assert result.exit_code == expect, f"{words}: {result.output} {result.exception!r}"
-    return result
 
 
 def fingerprint(path: Path) -> dict[str, tuple[bytes, int]]:

@@ -19,7 +19,7 @@ from kvstore.etcd.services import kv
 from kvstore.etcd.services.table import BY_PATH
 from kvstore.process.listen import bind
 from tests.harness.waiting import until
-from tests.unit.kvstore.etcd.called_proxy import CalledProxy, with_proxy
+from tests.unit.kvstore.etcd.called_proxy import CalledProxy, count_values, with_proxy
 from tests.unit.kvstore.etcd.logins import add_users, log_in
 from tests.unit.kvstore.etcd.served_methods import GrpcClient, framed
 
@@ -117,19 +117,6 @@ def test_a_stream_equals_the_range_for_random_requests(seed, page_records, monke
                         assert found == wanted, request
 
     with_proxy(scenario)
-
-
-def count_values(called: CalledProxy, monkeypatch) -> list[int]:
-    """Returns a list that gets the number of values in each page that comes from the cluster."""
-    ask, counts = called.proxy.ask_page, []
-
-    async def counting(call, caller):
-        page = await ask(call, caller)
-        counts.append(sum(bool(item.value) for item in page.items))
-        return page
-
-    monkeypatch.setattr(called.proxy, "ask_page", counting)
-    return counts
 
 
 def test_only_the_changed_values_of_a_repeated_list_travel_again(monkeypatch):

@@ -11,7 +11,7 @@ from kvstore.etcd.proto.messages import RangeRequest
 from kvstore.etcd.proxy import record
 from kvstore.etcd.services import repeated
 from tests.harness.draws import draws
-from tests.unit.kvstore.etcd.called_proxy import with_proxy
+from tests.unit.kvstore.etcd.called_proxy import count_values, with_proxy
 from tests.unit.kvstore.etcd.logins import add_users, fresh, log_in  # noqa: F401
 
 WHOLE = {"key": b"k", "range_end": b"l"}
@@ -20,19 +20,6 @@ WHOLE = {"key": b"k", "range_end": b"l"}
 async def fill(proxy, count=20, size=5000):
     for number in range(count):
         await proxy.proxy.client.put(b"k%02d" % number, b"%d" % number * size)
-
-
-def count_values(proxy, monkeypatch):
-    """Returns a list that gets the number of values in each page that comes from the cluster."""
-    ask, counts = proxy.proxy.ask_page, []
-
-    async def counting(call, caller):
-        page = await ask(call, caller)
-        counts.append(sum(bool(item.value) for item in page.items))
-        return page
-
-    monkeypatch.setattr(proxy.proxy, "ask_page", counting)
-    return counts
 
 
 def test_only_changed_values_travel_again(monkeypatch):

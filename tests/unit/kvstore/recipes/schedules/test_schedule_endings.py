@@ -11,7 +11,7 @@ from datetime import datetime
 
 import pytest
 
-from kvstore.client import Client, NotHeld
+from kvstore.client import NotHeld
 from kvstore.recipes import Jobs, Schedule
 from kvstore.recipes.schedules import ending as job_ending
 from kvstore.recipes.schedules.function import JobFunction
@@ -39,12 +39,6 @@ input()
 def cluster():
     with TimedCluster() as cluster:
         yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
 
 
 @pytest.fixture
