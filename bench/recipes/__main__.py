@@ -1,4 +1,4 @@
-"""Measures the recipes beside kazoo on ZooKeeper and redis-py on Redis, and among crowds.
+"""Measures the recipes beside kazoo on ZooKeeper and redis-py on Redis.
 
     apt-get install zookeeper redis-server && pip install kazoo redis
     python -m bench.recipes
@@ -16,7 +16,6 @@ from typing import Final
 
 from bench import harness
 from bench.machine_description import cores_and_processor
-from bench.recipes import crowds
 from bench.recipes.bursts import Figures, burst
 from bench.recipes.services import Assent, Redis, Service, ZooKeeper
 
@@ -66,29 +65,18 @@ def _compare_all(options: argparse.Namespace, folder: Path) -> bool:
     return all(are_reached)
 
 
-def _measure_crowds(options: argparse.Namespace) -> None:
-    _print_row(("crowd", "made a second", "a step without it, ms", "a step beside it, ms"), is_head=True)
-    for crowd in crowds.CROWDS:
-        with harness.data_directory(options.directory) as folder, (assent := Assent(folder)).running():
-            _print_row(crowds.measure(assent.endpoints, crowd, options.crowds))
-
-
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--works", nargs="*", choices=GOALS, default=list(GOALS))
+    parser.add_argument("--works", nargs="+", choices=GOALS, default=list(GOALS))
     parser.add_argument("--programs", nargs="+", type=int, default=[1, 16])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2.0, help="of each round")
     parser.add_argument("--alone", action="store_true", help="without the peers")
-    parser.add_argument("--crowds", type=float, default=1.0, help="the part of their sizes; 0: none")
     parser.add_argument("--directory", type=Path, help="chooses the disk")
     options = parser.parse_args(arguments)
     harness.say(cores_and_processor())
     with harness.data_directory(options.directory) as folder:
-        is_reached = not options.works or _compare_all(options, folder)
-    if options.crowds:
-        _measure_crowds(options)
-    return int(not is_reached)
+        return int(not _compare_all(options, folder))
 
 
 if __name__ == "__main__":
