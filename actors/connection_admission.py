@@ -25,8 +25,8 @@ from zmq.utils import z85
 from actors.authenticated_connections import KeyedConnections, NoRoom
 from actors.backlog import Backlog, BacklogWatch
 from actors.connection_permissions import AskLater
+from actors.connection_tracker import Origins
 from actors.drop_counters import Counters
-from actors.origins import Origins
 from actors.sockets import EVENTS, POLLIN, Socket, cut, descriptor, is_in_handshake, received_bytes
 from actors.transport import PEER_PORT, TransportLimits
 

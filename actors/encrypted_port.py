@@ -20,9 +20,9 @@ from actors import sockets
 from actors.authenticated_connections import BARRED_SECONDS, HANDLE_BYTES, KeyedConnection, KeyedConnections
 from actors.connection_admission import ConnectionLimit
 from actors.connection_permissions import KeyPair
+from actors.connection_tracker import descriptor_of, is_generated
 from actors.drop_counters import Counters
 from actors.envelopes import ENVELOPE_MARK, split_envelope
-from actors.origins import descriptor_of, is_generated
 from actors.port import Frames, Port
 from actors.publisher import Publisher
 from actors.sockets import Socket

@@ -17,8 +17,8 @@ from typing import Final
 import zmq
 
 from actors import sockets
+from actors.connection_tracker import descriptor_of
 from actors.drop_counters import logger
-from actors.origins import descriptor_of
 
 MEMORY_FIGURES: Final = "/proc/self/statm"
 _PROBE_SECONDS: Final = 5

@@ -27,7 +27,7 @@ import zmq
 from actors import sockets
 from actors.drop_counters import Counters
 from actors.errors import LibraryCannotStart
-from actors.patience import Patience
+from actors.send_wait_budget import Patience
 from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, Socket
 
 # How long one turn of the loop waits for the thread, in all. This is far less than an election timeout. It is

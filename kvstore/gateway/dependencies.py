@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 from actors.transport import ServerTransport
 from kvstore.gateway.alarms.members_behind import Stored
-from kvstore.gateway.watchers import Watchers
+from kvstore.gateway.clients.watchers import Watchers
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.remedies import AlarmCause
 from kvstore.protocol.users import Right

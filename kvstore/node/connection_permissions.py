@@ -17,9 +17,9 @@ from typing import Final
 from actors import System, Transport
 from actors.connection_permissions import EVERYTHING, AskLater, DetailedGuard, Extent, KeyPair
 from actors.transport import PEER_PORT
-from kvstore.gateway.allowed_public_keys import KeyInDoubt, KnownKeys
-from kvstore.gateway.audit import RefusalLog, origin
-from kvstore.gateway.overview import OBSERVER_NUMBER
+from kvstore.gateway.auth.allowed_public_keys import KeyInDoubt, KnownKeys
+from kvstore.gateway.auth.audit import RefusalLog, origin
+from kvstore.gateway.monitoring.usage_report import OBSERVER_NUMBER
 from kvstore.protocol.users import Right
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.system.key_files import ClusterKeys, key_text

@@ -8,12 +8,12 @@ from actors import (
 from kvstore.gateway.alarms.members_behind import BehindNotice
 from kvstore.gateway.alarms.memory_alarm import MemoryNotice
 from kvstore.gateway.alarms.space_alarm import CrowdedNotice, SpaceNotice
-from kvstore.gateway.allowed_public_keys import KnownKeys
+from kvstore.gateway.auth.allowed_public_keys import KnownKeys
+from kvstore.gateway.clients.connections import Forwarded, OpenChannels, Returned
 from kvstore.gateway.cluster.clocks import ClockReading
 from kvstore.gateway.cluster.cluster_version import KnownVersion, VersionApplied
 from kvstore.gateway.cluster.membership_requests import ChangeVoters
 from kvstore.gateway.cluster.peers import Announce, MemberNews, StorageRefused
-from kvstore.gateway.connections import Forwarded, OpenChannels, Returned
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.gateway.refusals import CatchingUp
 from kvstore.seeds.hello import Hello, Introduction

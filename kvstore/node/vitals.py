@@ -12,7 +12,7 @@ import psutil
 from actors import Clock, System
 from kvstore.gateway.alarms.memory_alarm import reserve_of
 from kvstore.gateway.dependencies import MemoryUse
-from kvstore.gateway.metrics import series_of_loop
+from kvstore.gateway.monitoring.metrics import series_of_loop
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.seeded.directory import copies_aside

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from actors.transport import ONE_LEFT
 from kvstore.base.codes import LIMIT_TEXT
-from kvstore.gateway.watchers import Watchers
+from kvstore.gateway.clients.watchers import Watchers
 from kvstore.protocol.watch import is_pulse_topic
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.limits import WATCH_LIMITS, limits_of

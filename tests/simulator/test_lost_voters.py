@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvstore.node import spares
+from kvstore.node import repairs
 from tests.simulator.run import first_failure, merged, passed
 
 SEEDS = 6
@@ -16,5 +16,5 @@ def test_spares_take_the_places_of_lost_voters_and_nothing_that_was_acknowledged
 
 
 def test_a_spare_that_never_takes_over_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spares, "is_spare", lambda address: False)
+    monkeypatch.setattr(repairs, "is_spare", lambda address: False)
     assert "are not alike" in first_failure(range(1, 4), SECONDS, "bereaved")

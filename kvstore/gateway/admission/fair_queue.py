@@ -11,8 +11,8 @@ served by deficit round robin. So the writes of one tenant keep their order.
 from collections import deque
 from typing import Final
 
-from kvstore.gateway.admission.window import FAR_PARTS, Window
-from kvstore.gateway.callers import Tenant
+from kvstore.gateway.admission.congestion_window import FAR_PARTS, Window
+from kvstore.gateway.clients.callers import Tenant
 from kvstore.gateway.pending_requests import Batch, PendingFrame, PendingFrames
 
 REQUEST_WORK: Final = 1024

@@ -2,10 +2,10 @@
 
 from kvstore import protocol
 from kvstore.gateway.admission.lease_renewals import is_renewal
-from kvstore.gateway.overview import Overview
+from kvstore.gateway.monitoring.usage_report import Overview
 from kvstore.gateway.pending_requests import PendingFrame, PendingFrames
 from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
-from kvstore.gateway.replies import Replies
+from kvstore.gateway.replies.sender import Replies
 from raft.actor_messages import Reason
 
 

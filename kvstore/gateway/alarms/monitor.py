@@ -8,7 +8,7 @@ from kvstore.gateway.alarms.memory_alarm import MemoryJudge, MemoryNotice
 from kvstore.gateway.alarms.space_alarm import CrowdedNotice, SpaceAlarm, SpaceNotice
 from kvstore.gateway.cluster.membership_requests import MembershipRequests
 from kvstore.gateway.dependencies import Dependencies
-from kvstore.gateway.overview import Overview
+from kvstore.gateway.monitoring.usage_report import Overview
 from kvstore.protocol.remedies import AlarmCause
 from raft.actor_messages import SpaceChanged, StateSize
 

@@ -11,7 +11,7 @@ from kvstore import protocol
 from kvstore.base.codes import UPGRADE_NEEDED
 from kvstore.gateway.pending_requests import Look, PendingFrame
 from kvstore.gateway.refusals import CAUSES, Cause
-from kvstore.gateway.replies import Replies
+from kvstore.gateway.replies.sender import Replies
 from kvstore.protocol.recipes import WORKERS_VERSION
 from kvstore.protocol.unpacking import error_result
 from raft.actor_messages import Reason

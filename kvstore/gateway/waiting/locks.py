@@ -17,8 +17,8 @@ from kvstore.gateway.dependencies import Applier
 from kvstore.gateway.json.operations import TIMEOUT_SECONDS
 from kvstore.gateway.pending_requests import Look, PendingFrame
 from kvstore.gateway.refusals import Cause
-from kvstore.gateway.replies import Replies
-from kvstore.gateway.waiting.room import Waiter, WaitingRoom
+from kvstore.gateway.replies.sender import Replies
+from kvstore.gateway.waiting.long_polling import Waiter, WaitingRoom
 from kvstore.protocol.command_decoding import decode_read
 from kvstore.protocol.fields import KIND
 from kvstore.protocol.locks import MAX_WAIT_MS, UNCLAIMED, WAITING, key_of, line_of

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 import zmq
 
-from actors import origins, probes
+from actors import connection_tracker, probes
 from tests.unit.actors.raw_service import ANY, Service
 from tests.unit.actors.world import pump
 
@@ -40,7 +40,7 @@ def test_a_port_that_cannot_count_bytes_counts_frames_and_says_so_once(sockets, 
 
 
 def test_a_socket_file_without_descriptors_is_answered_by_routing_id(sockets, monkeypatch, tmp_path_factory):
-    for module in (origins, probes):
+    for module in (connection_tracker, probes):
         monkeypatch.setattr(module, "descriptor_of", lambda _: -1)
     probe = "_tells_descriptors_of_socket_files"
     monkeypatch.setattr(probes, probe, getattr(probes, probe).__wrapped__)

@@ -65,8 +65,8 @@ def test_libzmq_never_stops_reading(service):
 
 def test_a_burst_waits_for_the_io_thread(sockets, service, monkeypatch):
     for name in ("_MOST_SECONDS", "_MOST_FOR_ONE_SECONDS"):
-        monkeypatch.setattr(f"actors.patience.{name}", DEADLINE_SECONDS)
-    monkeypatch.setattr("actors.patience._SHARE", 1e6)
+        monkeypatch.setattr(f"actors.send_wait_budget.{name}", DEADLINE_SECONDS)
+    monkeypatch.setattr("actors.send_wait_budget._SHARE", 1e6)
     client, subscriber = sockets.client(service.client_endpoint), sockets.subscriber(service.watch_endpoint)
     client.send(b"hello")
     service.await_frames(1)

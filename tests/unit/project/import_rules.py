@@ -491,8 +491,12 @@ SUBJECTS = {
     for each in (
         "gateway/admission",
         "gateway/alarms",
+        "gateway/auth",
+        "gateway/clients",
         "gateway/cluster",
         "gateway/json",
+        "gateway/monitoring",
+        "gateway/replies",
         "gateway/waiting",
         "node/config",
         "node/seeded",

@@ -6,8 +6,8 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.base import codes
-from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.connections import CLIENT_PORT
+from kvstore.gateway.auth.allowed_public_keys import KnownKeys
+from kvstore.gateway.clients.connections import CLIENT_PORT
 from kvstore.protocol import Refusal, Results
 from raft import Configuration
 from raft.actor_messages import MembershipChanged, RoleChanged

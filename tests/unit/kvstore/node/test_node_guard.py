@@ -12,7 +12,7 @@ import pytest
 from actors.authenticated_connections import KeyedConnection, KeyedConnections, NoRoom
 from actors.connection_permissions import AskLater
 from kvstore.base.codes import KEY_RANGE, READS
-from kvstore.gateway.allowed_public_keys import KnownKeys
+from kvstore.gateway.auth.allowed_public_keys import KnownKeys
 from kvstore.node import key_file_watch
 from kvstore.node.connection_permissions import OBSERVER_NUMBER, NodeGuard
 from kvstore.node.key_file_watch import KeyFileWatch

@@ -7,7 +7,7 @@ import re
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvstore.gateway.audit import origin
+from kvstore.gateway.auth.audit import origin
 from kvstore.process.logs import JsonFormatter, KeyValueFormatter
 
 PARTS = ["'", '"', "\\", " ", "=", "\n", "\r", "\u2028", "%s", " event=logged_in ", " user=ann", "ü" * 95]

@@ -5,8 +5,8 @@ from random import Random
 import msgpack
 import pytest
 
-from kvstore.gateway import watchers as watchers_module
-from kvstore.gateway.watchers import Watchers
+from kvstore.gateway.clients import watchers as watchers_module
+from kvstore.gateway.clients.watchers import Watchers
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol.clients import Program, name_topic
 from kvstore.protocol.watch import decode_pulse, encode_pulse, stream_topic

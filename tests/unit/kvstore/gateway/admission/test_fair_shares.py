@@ -9,8 +9,8 @@ import pytest
 from kvstore import protocol
 from kvstore.base.codes import LIMIT_TEXT
 from kvstore.gateway import pending_requests
-from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.connections import CLIENT_PORT
+from kvstore.gateway.auth.allowed_public_keys import KnownKeys
+from kvstore.gateway.clients.connections import CLIENT_PORT
 from kvstore.gateway.gateway_actor import Spent
 from kvstore.protocol import Refusal, put_body
 from kvstore.protocol.leases import keepalive_body

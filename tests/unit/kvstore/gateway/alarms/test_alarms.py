@@ -11,7 +11,7 @@ from kvstore.client.results import Alarm, decode_status
 from kvstore.gateway.alarms.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, member_causes
 from kvstore.gateway.alarms.monitor import Monitor
 from kvstore.gateway.cluster.founder_checks import Founders, founder_causes, founders_at
-from kvstore.gateway.overview import Overview
+from kvstore.gateway.monitoring.usage_report import Overview
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.member_notes import Note, with_note
 from kvstore.protocol.remedies import AlarmCause, remedy_name

@@ -9,12 +9,12 @@ import pytest
 from kvstore import protocol
 from kvstore.base.codes import USER_TAG
 from kvstore.gateway import pending_requests
-from kvstore.gateway.allowed_public_keys import KnownKeys
-from kvstore.gateway.connections import CLIENT_PORT, Forwarded, Returned
+from kvstore.gateway.auth.allowed_public_keys import KnownKeys
+from kvstore.gateway.clients.connections import CLIENT_PORT, Forwarded, Returned
 from kvstore.gateway.json import operations, rendering
 from kvstore.gateway.json.answers import TURN_BYTES
 from kvstore.gateway.refusals import refusal_of_routing_id
-from kvstore.gateway.unread_replies import LARGE_REPLY_BYTES
+from kvstore.gateway.replies.unread_replies import LARGE_REPLY_BYTES
 from kvstore.node.node_without_cluster import WaitingActor
 from raft.actor_messages import Applied, Propose, Read, RoleChanged
 from tests.harness.memory_cluster import settings_of

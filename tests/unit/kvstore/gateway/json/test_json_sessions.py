@@ -7,10 +7,10 @@ import pytest
 
 from kvstore import protocol
 from kvstore.base import codes
-from kvstore.gateway.json import forgotten_sessions
-from kvstore.gateway.json.forgotten_sessions import REPEAT_SECONDS, ForgottenSessions
+from kvstore.gateway.json import requests
 from kvstore.gateway.json.forwarder import BATCH_WRITES
 from kvstore.gateway.json.operations import Mistake, translate
+from kvstore.gateway.json.requests import REPEAT_SECONDS, ForgottenSessions
 from kvstore.protocol.users import Limits
 from tests.harness.memory_cluster import MemoryCluster
 from tests.unit.kvstore.gateway.json.plain import Plain
@@ -130,7 +130,7 @@ def test_the_leader_closes_only_a_user_s_least_recently_used_json_sessions(servi
     client, of_root = service.plain(service.following, WEB), opened(service.root)
     sessions = [opened(client) for _ in range(5)]
     client.ask(**put(sessions[0]))
-    monkeypatch.setattr(forgotten_sessions, "MAX_JSON_SESSIONS", 3)
+    monkeypatch.setattr(requests, "MAX_JSON_SESSIONS", 3)
     service.run(1.5)
     assert [client.ask(**put(each))["ok"] for each in sessions] == [True, False, False, True, True]
     assert service.root.ask(**put(of_root))["ok"]

@@ -5,7 +5,7 @@ import pytest
 from kvstore import protocol
 from kvstore.base import codes
 from kvstore.gateway.json import waiting
-from kvstore.gateway.waiting import room
+from kvstore.gateway.waiting import long_polling
 from kvstore.protocol.admin import RemoveMember
 from kvstore.protocol.users import Limits
 from tests.unit.kvstore.gateway.json.service import RIGHT, WEB, Service
@@ -62,12 +62,12 @@ def test_an_expiry_ends_a_wait(service):
 
 
 def test_waits_whose_time_is_up_get_the_newest_revision(service):
-    client = waiter(service, room.MAX_TIMEOUTS + 10, wait=2)
+    client = waiter(service, long_polling.MAX_TIMEOUTS + 10, wait=2)
     revision = service.put("/other")
     assert not service.gather(client, 1.5)
     page = {"ok": True, "events": [], "more": False, "revision": revision}
     assert service.gather(client, 0.7) == {
-        each: page | {"id": each} for each in range(room.MAX_TIMEOUTS + 10)
+        each: page | {"id": each} for each in range(long_polling.MAX_TIMEOUTS + 10)
     }
 
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kvstore.gateway.frame_work import extra_work
+from kvstore.gateway.admission.frame_work import extra_work
 from kvstore.node.node import LIMITS
 
 

@@ -1,0 +1,197 @@
+"""Decides whether admitted reads and writes proceed at once, wait, or are refused.
+
+Knows callers, pending frames and batches, but neither sockets nor actors; the time is passed in. A request
+first passes its user's rate limits, if an operator has set any. A read then proceeds, and is scheduled fairly
+in the applier. A write may be refused while space is low, and may wait in the fair queue, where users take
+turns. Lease renewals skip all of this.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable
+from itertools import groupby
+from typing import Final
+
+from kvstore.base.codes import READ, WRITE
+from kvstore.gateway.admission.fair_queue import FairQueue
+from kvstore.gateway.admission.lease_renewals import LeaseRenewals, is_renewal, units_of
+from kvstore.gateway.admission.rate_limiter import Throttle
+from kvstore.gateway.alarms.space_alarm import MAX_DECODE_SECONDS, SpaceAlarm, split_frame
+from kvstore.gateway.clients.callers import Callers, Tenant
+from kvstore.gateway.monitoring.usage_report import Overview
+from kvstore.gateway.pending_requests import NOTICE_SECONDS, Batch, PendingFrame, PendingFrames
+from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
+from raft.actor_messages import Reason
+
+LONGEST_HOLD_SECONDS: Final = 30.0  # the longest that a write waits for its user's rate limit
+
+
+class Intake:
+    """Collects admitted requests into `batches`, which its gateway sends at the end of a turn."""
+
+    def __init__(
+        self,
+        pending: PendingFrames,
+        overview: Overview,
+        space_alarm: SpaceAlarm,
+        *,
+        refuse: Callable[[PendingFrame, Cause], None],
+        count: Callable[[str, int], None],
+        now: Callable[[], float],
+    ) -> None:
+        self._pending = pending
+        self._overview = overview
+        self._space_alarm = space_alarm
+        self._refuse = refuse
+        self._count = count
+        self._now = now
+        self.batches: defaultdict[int, Batch] = defaultdict(Batch)  # by kind of request
+        self.renewals = LeaseRenewals()
+        self.fair_queue = FairQueue(pending)
+        self._limited: list[Tenant] = []  # the users that have a rate limit
+        self.holding: dict[Throttle, None] = {}  # an ordered set: the rate limiters that delay writes
+
+    def follow_rates(self, callers: Callers, rates: list[tuple[int, int, int]], now: float) -> None:
+        """Installs the users' rate limits. Writes that a changed limit was holding back proceed at once."""
+        wanted = {callers.user(number): (requests, size) for number, requests, size in rates}
+        for tenant in self._limited:
+            if tenant.throttle is not None and tenant.throttle.rates != wanted.get(tenant):
+                self._release(tenant.throttle, float("inf"), now)
+                tenant.throttle = None
+        for tenant, each in wanted.items():
+            tenant.throttle = tenant.throttle or Throttle(*each)
+        self._limited = list(wanted)
+
+    def take(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        tenant = frame.caller.tenant
+        if frame.kind != WRITE:
+            if tenant.throttle is None:
+                self._take_read(frame, bodies, frame.kind)
+            else:
+                self._meter(tenant.throttle, frame, bodies, now)
+        elif is_renewal(bodies) and self.fair_queue.passes_renewal(tenant, units_of(bodies[0])):
+            self.renewals.add(self._pending.add(frame), bodies)
+        elif tenant.throttle is None:
+            self._take_write(frame, bodies, now)
+        else:
+            for part, part_bodies in self._without_renewals(frame, bodies):
+                self._meter(tenant.throttle, part, part_bodies, now)
+
+    def _take_read(self, frame: PendingFrame, bodies: list[bytes], kind: int) -> None:
+        reads = self.batches[kind]
+        reads.add(self._pending.add(frame), bodies)
+        reads.owners.append(frame.caller.tenant.number)
+
+    def _without_renewals(
+        self, frame: PendingFrame, bodies: list[bytes]
+    ) -> list[tuple[PendingFrame, list[bytes]]]:
+        """Separates lease renewals, which must not wait, from other writes. Returns the others as frames."""
+        others, start = [], 0
+        for is_urgent, run in groupby(bodies, lambda body: is_renewal([body])):
+            some = list(run)
+            part = frame if len(some) == len(bodies) else frame.part(start, some)
+            start += len(some)
+            if is_urgent and self.fair_queue.passes_renewal(frame.caller.tenant, sum(map(units_of, some))):
+                self.renewals.add(self._pending.add(part), some)
+            else:
+                others.append((part, some))
+        return others
+
+    # -- the rate limits of a user ---------------------------------------------------------------------
+
+    def _meter(self, throttle: Throttle, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        """Applies a user's rate limit to a frame: each part proceeds, waits, or is refused.
+
+        Writes wait for as long as their request's timeout allows, because a refusal would change their order.
+        Writes from an etcd proxy are refused instead. They have no order, and they share a session, which a
+        waiting write would block.
+        """
+        latest = now
+        if frame.kind == WRITE and not frame.caller.is_acting:
+            latest = max(now, min(frame.expires_at - 2 * NOTICE_SECONDS, now + LONGEST_HOLD_SECONDS))
+        start, is_late = 0, False
+        for due_at, count in throttle.steps(bodies, now, latest):
+            some = bodies[start : start + count]
+            part = frame if count == len(bodies) else frame.part(start, some)
+            start += count
+            if frame.kind != WRITE:
+                self._take_read(part, some, frame.kind)
+            elif due_at <= now and not throttle.held:
+                self._take_write(part, some, now)
+            else:
+                part.waits, part.is_write, is_late = True, False, True
+                throttle.held.append((due_at, self._pending.add(part), some))
+                self.holding[throttle] = None
+        if is_late or start < len(bodies):
+            bound = throttle.bound(frame.caller.tenant.title)
+            self._overview.note_reached(bound, now)
+            if start < len(bodies):
+                self._refuse(frame.part(start, bodies[start:]), limit_cause(bound))
+
+    def due_at(self, now: float) -> float | None:
+        """Returns when the next waiting write or renewal is due."""
+        held = (throttle.held[0][0] for throttle in self.holding)
+        return min(filter(None, (self.renewals.due_at(), self.fair_queue.due_at(now), *held)), default=None)
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self.renewals.held.tickets or self.holding or self.fair_queue.waiting)
+
+    def release_due(self, now: float) -> None:
+        for throttle in list(self.holding):
+            self._release(throttle, now, now)
+
+    def _release(self, throttle: Throttle, until: float, now: float) -> None:
+        while throttle.held and throttle.held[0][0] <= until:
+            _, ticket, bodies = throttle.held.popleft()
+            if (frame := self._pending.remove(ticket)) is not None:
+                frame.waits, frame.is_write = False, True
+                self._take_write(frame, bodies, now)
+        if not throttle.held:
+            self.holding.pop(throttle, None)
+
+    # -- space and fairness ----------------------------------------------------------------------------
+
+    def _take_write(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        if self.renewals.held.tickets:
+            # The lease renewals that wait for a batch arrived before this write, so they go first.
+            self.renewals.move_to(self.batches[WRITE], now)
+        if self._space_alarm.is_on:
+            self._take_write_at_low_space(frame, bodies, now)
+        else:
+            self._offer(frame, bodies, now)
+
+    def _offer(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        if self.fair_queue.offer(frame, now):
+            self.batches[WRITE].add(self._pending.add(frame), bodies)
+            return
+        for part, part_bodies in self._without_renewals(frame, bodies):
+            self.fair_queue.queue(self._pending.add(part), part, part_bodies)
+
+    def _take_write_at_low_space(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+        """While space is low, propose only writes that do not grow the store, and a few claims.
+
+        Claims are the small writes that locks and the workers of queues need: see `alarms/claims.py`.
+        """
+        stop_at = now + MAX_DECODE_SECONDS
+        parts = split_frame(frame, bodies, lambda: self._now() > stop_at, self._space_alarm.allowance)
+        for part, part_bodies, is_allowed in parts:
+            if is_allowed:
+                self._offer(part, part_bodies, now)
+            elif is_allowed is None:
+                self._refuse(part, CAUSES[Reason.OVERLOADED])
+            else:
+                part.is_write = False
+                self._count("refused_space", part.count)
+                self._take_read(part, self._space_alarm.reads_instead_of(part_bodies), READ)
+
+    def take_writes(self, now: float) -> Batch | None:
+        """Returns all writes that are to be proposed now, if there are any."""
+        if self.fair_queue.waiting:
+            self.fair_queue.release(self.batches[WRITE], now)
+        writes = self.batches.pop(WRITE, None) or Batch()
+        if self.renewals.held.tickets and (writes.tickets or self.renewals.is_due(now)):
+            self.renewals.move_to(writes, now)
+        if not writes.tickets:
+            return None
+        self.fair_queue.note_proposed(writes.tickets[-1], now)
+        return writes

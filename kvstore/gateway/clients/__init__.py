@@ -1,0 +1,1 @@
+"""Who is connected, directly or through a relay, and what each uses. Begin with `callers.py`."""
