@@ -25,7 +25,7 @@ from zmq.utils import z85
 from actors.authenticated_connections import KeyedConnections, NoRoom
 from actors.backlog import Backlog, BacklogWatch
 from actors.connection_permissions import AskLater
-from actors.connection_tracker import Origins
+from actors.connection_tracker import ConnectionTracker
 from actors.drop_counters import Counters
 from actors.sockets import EVENTS, POLLIN, Socket, cut, descriptor, is_in_handshake, received_bytes
 from actors.transport import PEER_PORT, TransportLimits
@@ -48,7 +48,7 @@ FULL_LOOK_SECONDS = 0.25  # between two searches for overdue handshakes at a ful
 _MAX_WAITING = 4096  # questions that the guard cannot answer yet; then the oldest is refused for now
 
 
-class Connections:
+class ConnectionCounter:
     """Counts the connections of one port, and decides which to let in. The time is passed in.
 
     A question does not say which descriptor it is about. But no refused connection outlives the time for a
@@ -127,7 +127,7 @@ class Connections:
         return has_room
 
 
-class _Question(NamedTuple):
+class _ZapRequest(NamedTuple):
     """May this connection stay? If nobody answers, libzmq ends it when the time for its handshake is over."""
 
     connection: bytes  # a routing id, for the answer
@@ -158,14 +158,14 @@ class _LimitedPort:
         self,
         name: str,
         monitor: Socket,
-        connections: Connections,
+        connections: ConnectionCounter,
         keyed: KeyedConnections | None,
     ) -> None:
         self.name = name
         self.monitor = monitor
         self.connections = connections
         self.keyed = keyed  # None: there are no keys
-        self.origins = Origins()  # filled only without keys
+        self.origins = ConnectionTracker()  # filled only without keys
         self.excess: set[int] = set()  # descriptors of connections to cut
         self.backlog: Backlog | None = None  # None: its unread bytes cannot be counted
         self.unasked: set[int] = set()  # descriptors that were accepted since the last question
@@ -188,8 +188,8 @@ class ConnectionLimit:
         self.crowded_ports: set[str] = set()  # their new connections wait until more frames are read
         self.look_at: float | None = None  # when to call cut_overdue(); None: no port is full
         self._watch: BacklogWatch | None = None
-        self._waiting: deque[_Question] = deque(maxlen=_MAX_WAITING)  # the guard does not know their keys
-        self._due: deque[_Question] = deque(maxlen=_MAX_WAITING)  # may be answered now
+        self._waiting: deque[_ZapRequest] = deque(maxlen=_MAX_WAITING)  # the guard does not know their keys
+        self._due: deque[_ZapRequest] = deque(maxlen=_MAX_WAITING)  # may be answered now
         self._questions = context.socket(zmq.ROUTER)
         self._questions.set(zmq.LINGER, 0)
         self._questions.bind(_ZAP_ENDPOINT)
@@ -215,7 +215,7 @@ class ConnectionLimit:
         if port == PEER_PORT:
             most = most_open = sys.maxsize
         seconds = limits.full_handshake_seconds or limits.client_handshake_seconds
-        connections = Connections(most, seconds, most_open)
+        connections = ConnectionCounter(most, seconds, most_open)
         self._ports[port] = _LimitedPort(port, monitor, connections, keyed)
 
     def bound_bytes(self, socket: Socket, port: str) -> Backlog:
@@ -233,7 +233,7 @@ class ConnectionLimit:
     def connections(self, port: str) -> int:
         return len(self._ports[port].connections)
 
-    def origins(self, port: str) -> Origins:
+    def origins(self, port: str) -> ConnectionTracker:
         return self._ports[port].origins
 
     def clogged_ports(self) -> list[str]:
@@ -296,7 +296,7 @@ class ConnectionLimit:
         self._due += self._waiting
         self._waiting.clear()
 
-    def _next_question(self) -> _Question | None:
+    def _next_question(self) -> _ZapRequest | None:
         oldest = time.monotonic() - self._limits.client_handshake_seconds
         while self._due:
             question = self._due.popleft()
@@ -308,7 +308,7 @@ class ConnectionLimit:
         # what the mechanism adds, which is the public key.
         connection, _, _, request_id, port, host, _, _, *key = self._questions.recv_multipart(zmq.DONTWAIT)
         address = host.decode(errors="replace")
-        return _Question(connection, request_id, port.decode(), b"".join(key), time.monotonic(), address)
+        return _ZapRequest(connection, request_id, port.decode(), b"".join(key), time.monotonic(), address)
 
     def close(self) -> None:
         if self._watch is not None:
@@ -381,7 +381,7 @@ class ConnectionLimit:
             cut(port.excess.pop())
             counters.report("connection_refused", f"port={port.name} most={self._limits.client_connections}")
 
-    def _answer(self, question: _Question, counters: Counters) -> None:
+    def _answer(self, question: _ZapRequest, counters: Counters) -> None:
         port = self._ports[question.port]
         user_id: str | None = ""
         while self._take_reports(port, counters):  # the report of this connection must come first
@@ -414,7 +414,7 @@ class ConnectionLimit:
             counters.report("connection_refused", f"port={port.name} most={self._limits.client_connections}")
             self._note_full(port, time.monotonic())
 
-    def _reply(self, question: _Question, status: bytes, user_id: bytes) -> None:
+    def _reply(self, question: _ZapRequest, status: bytes, user_id: bytes) -> None:
         parts = [question.connection, b"", _ZAP_VERSION, question.request_id, status, b"", user_id, b""]
         self._questions.send_multipart(parts, zmq.DONTWAIT)
 

@@ -20,7 +20,7 @@ def is_generated(routing_id: bytes) -> bool:
     return len(routing_id) == 5 and not routing_id[0]
 
 
-class Origin:
+class TrackedConnection:
     """A connection that has sent a frame."""
 
     __slots__ = ("descriptor", "name", "number", "routing_id")
@@ -32,7 +32,7 @@ class Origin:
         self.descriptor = descriptor
 
 
-class Origins:
+class ConnectionTracker:
     """The open connections to one port without keys. Owned by the ConnectionLimit.
 
     It reports that a connection was opened before it asks for its number, and the end of a connection before
@@ -51,10 +51,10 @@ class Origins:
     )
 
     def __init__(self) -> None:
-        self.by_name: dict[bytes, Origin] = {}
-        self.generated: dict[bytes, Origin] = {}  # by routing id
-        self._chosen: dict[bytes, Origin] = {}  # likewise
-        self._by_descriptor: dict[int, Origin] = {}
+        self.by_name: dict[bytes, TrackedConnection] = {}
+        self.generated: dict[bytes, TrackedConnection] = {}  # by routing id
+        self._chosen: dict[bytes, TrackedConnection] = {}  # likewise
+        self._by_descriptor: dict[int, TrackedConnection] = {}
         self._opened: dict[int, int] = {}  # by descriptor: the least number that its connection can have
         self._next_number = 1
         self._count = 0  # of the names that were made up for subscribers
@@ -69,7 +69,7 @@ class Origins:
         self._next_number += 1
         return str(self._next_number - 1)
 
-    def meet(self, routing_id: bytes, frame: zmq.Frame) -> tuple[Origin, bool]:
+    def meet(self, routing_id: bytes, frame: zmq.Frame) -> tuple[TrackedConnection, bool]:
         """Returns the sender of a frame, and whether it has taken the id from an open connection.
 
         The sender may have ended by now. Then its frames still count, but nothing can be sent to it.
@@ -79,7 +79,7 @@ class Origins:
         former = holders.get(routing_id)
         if former is not None and former.number == number:
             return former, False
-        origin = Origin(self._name(routing_id, number), routing_id, number, descriptor_of(frame))
+        origin = TrackedConnection(self._name(routing_id, number), routing_id, number, descriptor_of(frame))
         if former is not None:
             self.close(former.descriptor)
         if int(number) >= self._opened.get(origin.descriptor, self._next_number):
@@ -102,10 +102,10 @@ class Origins:
             return b""
         if descriptor not in self._by_descriptor:
             self._count += 1
-            self._note(Origin(self._count.to_bytes(8), b"", "", descriptor))
+            self._note(TrackedConnection(self._count.to_bytes(8), b"", "", descriptor))
         return self._by_descriptor[descriptor].name
 
-    def _note(self, origin: Origin) -> None:
+    def _note(self, origin: TrackedConnection) -> None:
         self._forget(origin.descriptor)
         self.by_name[origin.name] = self._by_descriptor[origin.descriptor] = origin
 

@@ -41,8 +41,8 @@ _VARYING = 1 - SEQUENCE_BYTES
 MAX_STRANGERS = 64
 
 
-class _Connection:
-    """The receive state of one of the two connections of a peer; owned by its _Run."""
+class _ReceiveState:
+    """The receive state of one of the two connections of a peer; owned by its _Incarnation."""
 
     __slots__ = ("heard_at", "sequence")
 
@@ -51,22 +51,22 @@ class _Connection:
         self.heard_at = now
 
 
-class _Run:
-    """The receive state of one incarnation of a peer (one run of its process); owned by its _Source."""
+class _Incarnation:
+    """The receive state of one incarnation of a peer (one run of its process); owned by its _PeerState."""
 
     __slots__ = ("express", "incarnation", "ordinary")
 
     def __init__(self, incarnation: int, now: float) -> None:
         self.incarnation = incarnation
-        self.ordinary = _Connection(now)
-        self.express = _Connection(now)
+        self.ordinary = _ReceiveState(now)
+        self.express = _ReceiveState(now)
 
     @property
     def heard_at(self) -> float:
         return max(self.ordinary.heard_at, self.express.heard_at)
 
 
-class _Source:
+class _PeerState:
     """What the filter knows of another node; owned by the FrameFilter."""
 
     __slots__ = ("refused", "run", "runs", "storage_id")
@@ -76,8 +76,8 @@ class _Source:
         # the same name with another directory has forgotten its votes.
         self.storage_id = storage_id
         self.refused = 0, 0.0  # the storage id of the last frame that had another one, and when it came
-        self.run: _Run | None = None  # the present one
-        self.runs: dict[int, _Run] = {}  # oldest first; includes the present one
+        self.run: _Incarnation | None = None  # the present one
+        self.runs: dict[int, _Incarnation] = {}  # oldest first; includes the present one
 
 
 class FrameFilter:
@@ -102,11 +102,11 @@ class FrameFilter:
         self._cluster_id = cluster_id  # None: any cluster is admitted
         self._counters = counters
         self._welcomes_strangers = welcomes_strangers
-        self._sources: dict[str, _Source] = {}
-        self._strangers: dict[str, _Source] = {}  # the oldest first
+        self._sources: dict[str, _PeerState] = {}
+        self._strangers: dict[str, _PeerState] = {}  # the oldest first
         # Headers that passed every check but that of the sequence, all of present runs. The key is the
         # prefix and the first byte of the sequence, which tells the connection.
-        self._known: dict[bytes, tuple[_Connection, Header]] = {}
+        self._known: dict[bytes, tuple[_ReceiveState, Header]] = {}
         self._is_foreign_label: Callable[[str], bool] = lambda label: False
         # The last header that `admit` refused only for its storage id, or that is foreign or of a call.
         # The owner clears it.
@@ -116,7 +116,7 @@ class FrameFilter:
         """Admit frames from `node`; with `storage_id`, only if it has that data directory."""
         source = self._sources.get(node)
         if source is None:
-            source = self._sources[node] = self._strangers.pop(node, _Source())
+            source = self._sources[node] = self._strangers.pop(node, _PeerState())
         if storage_id and storage_id != source.storage_id:
             source.storage_id = storage_id
             self._known.clear()
@@ -163,7 +163,7 @@ class FrameFilter:
         connection.heard_at = now
         return header
 
-    def _examine(self, encoded: bytes, now: float) -> tuple[_Connection, Header] | None:
+    def _examine(self, encoded: bytes, now: float) -> tuple[_ReceiveState, Header] | None:
         """Makes all checks but that of the sequence. Counts a failure, and returns None."""
         report = self._counters.report
         if len(encoded) > LONGEST_HEADER_BYTES:
@@ -192,7 +192,7 @@ class FrameFilter:
                 return self._know(encoded, run, header)
         return None
 
-    def _know(self, encoded: bytes, run: _Run, header: Header) -> tuple[_Connection, Header]:
+    def _know(self, encoded: bytes, run: _Incarnation, header: Header) -> tuple[_ReceiveState, Header]:
         """Remembers the header, so that the next one like it needs no check but that of its sequence."""
         if len(self._known) >= MAX_KNOWN_PREFIXES:
             self._known.clear()
@@ -201,7 +201,7 @@ class FrameFilter:
         known = self._known[encoded[:_VARYING]] = (run.express if is_express else run.ordinary), header
         return known
 
-    def _examine_source(self, header: Header, now: float) -> _Run | None:
+    def _examine_source(self, header: Header, now: float) -> _Incarnation | None:
         node = header.source.node
         source = self._sources.get(node) or self._strangers.get(node)
         if source is None:
@@ -225,18 +225,18 @@ class FrameFilter:
             self._known.clear()  # some may be from the run before
         return run
 
-    def _meet(self, node: str) -> _Source:
+    def _meet(self, node: str) -> _PeerState:
         if len(self._strangers) >= MAX_STRANGERS:
             del self._strangers[next(iter(self._strangers))]
             self._known.clear()
-        source = self._strangers[node] = _Source()
+        source = self._strangers[node] = _PeerState()
         return source
 
-    def _change_run(self, source: _Source, header: Header, now: float) -> _Run | None:
+    def _change_run(self, source: _PeerState, header: Header, now: float) -> _Incarnation | None:
         present = source.run
         run = source.runs.get(header.incarnation)
         if run is None:
-            run = source.runs[header.incarnation] = _Run(header.incarnation, now)
+            run = source.runs[header.incarnation] = _Incarnation(header.incarnation, now)
             if len(source.runs) > MAX_RUNS:
                 del source.runs[next(iter(source.runs))]
         elif present is not None and now - present.heard_at < SILENCE_SECONDS:
@@ -252,7 +252,7 @@ def sender_of(header: Header) -> Sender:
     return sender
 
 
-class Prefixes:
+class HeaderWriter:
     """Writes outgoing headers: caches the constant part for each pair of actors, and adds the sequence."""
 
     __slots__ = ("_cluster_id", "_incarnation", "_label_for", "_node", "_sequences", "_storage_id", "_ways")

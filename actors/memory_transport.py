@@ -37,7 +37,7 @@ class MemoryFrame(NamedTuple):
     parts: tuple[bytes, ...]
 
 
-class _Port:
+class _MemoryPort:
     """A bound endpoint; owned by its transport."""
 
     __slots__ = ("endpoint", "inbox", "kind", "most_frames", "name", "subscriptions", "transport")
@@ -59,7 +59,7 @@ class MemoryNetwork:
 
     def __init__(self) -> None:
         self.route: Callable[[MemoryFrame], None] = self.deliver
-        self._ports: dict[str, _Port] = {}
+        self._ports: dict[str, _MemoryPort] = {}
         self._clients: dict[str, MemoryClient] = {}
         self._subscribers: dict[str, MemorySubscriber] = {}
         # Public keys of clients and subscribers, also of closed ones: their last frames may be on the way.
@@ -105,7 +105,7 @@ class MemoryNetwork:
         self._next_number += 1
         return number
 
-    def _bind(self, port: _Port) -> None:
+    def _bind(self, port: _MemoryPort) -> None:
         if port.endpoint.endswith(":0"):
             port.endpoint = f"{port.endpoint[:-1]}{self._number()}"
         if port.endpoint in self._ports:
@@ -113,7 +113,7 @@ class MemoryNetwork:
         self._ports[port.endpoint] = port
         self._tell_of(port, is_there=True)
 
-    def _tell_of(self, changed: _Port, *, is_there: bool) -> None:
+    def _tell_of(self, changed: _MemoryPort, *, is_there: bool) -> None:
         """Tell the nodes that connect to a peer port that it was opened or closed."""
         if changed.kind == "peer":
             for port in list(self._ports.values()):
@@ -187,10 +187,10 @@ class MemoryTransport:
         self.mail: set[str] = set()
         self.ready_ports: set[str] = set()  # exactly those with frames
         self.peer_changes: dict[str, bool] = {}
-        self._ports: dict[str, _Port] = {}
+        self._ports: dict[str, _MemoryPort] = {}
         self._peers: dict[str, str] = {}
         # Frames whose keys the guard does not know yet, and when they arrived.
-        self._waiting: deque[tuple[_Port, MemoryFrame, float]] = deque(maxlen=_MAX_WAITING)
+        self._waiting: deque[tuple[_MemoryPort, MemoryFrame, float]] = deque(maxlen=_MAX_WAITING)
         self._arrived = threading.Event()  # set while a wait should not block
 
     def attach(self, node: str, counters: Counters) -> None:
@@ -212,7 +212,7 @@ class MemoryTransport:
 
     def _open(self, name: str, kind: str, endpoint: str, most_frames: int) -> None:
         assert name not in self._ports, f"port {name} is open already"
-        port = _Port(self, name, kind, endpoint, most_frames)
+        port = _MemoryPort(self, name, kind, endpoint, most_frames)
         self._network._bind(port)
         self._ports[name] = port
 
@@ -352,7 +352,7 @@ class MemoryTransport:
         for port, frame, asked_at in waiting:
             self._arrive_from_outside(port, frame, asked_at)
 
-    def _key_number(self, port: _Port, name: str, asked_at: float) -> int | None:
+    def _key_number(self, port: _MemoryPort, name: str, asked_at: float) -> int | None:
         """Returns the number of the key of a client or subscriber; None if it may not connect.
 
         Raises AskLater.
@@ -360,7 +360,7 @@ class MemoryTransport:
         assert self._guard is not None
         return self._guard.admit(port.name, self._network._keys[name], asked_at)
 
-    def _may_subscribe(self, port: _Port, name: str, topic: bytes, asked_at: float) -> bool:
+    def _may_subscribe(self, port: _MemoryPort, name: str, topic: bytes, asked_at: float) -> bool:
         if self._guard is None:
             return True
         key_number = self._key_number(port, name, asked_at)
@@ -381,7 +381,7 @@ class MemoryTransport:
 
     # Called by the network.
 
-    def _arrive(self, port: _Port, frame: tuple[bytes, bytes]) -> None:
+    def _arrive(self, port: _MemoryPort, frame: tuple[bytes, bytes]) -> None:
         if len(port.inbox) >= port.most_frames:
             self._counters.report(f"{port.kind}_full", f"endpoint={port.endpoint}")
             return
@@ -389,14 +389,14 @@ class MemoryTransport:
         self.ready_ports.add(port.name)
         self._arrived.set()
 
-    def _arrive_from_outside(self, port: _Port, frame: MemoryFrame, asked_at: float) -> None:
+    def _arrive_from_outside(self, port: _MemoryPort, frame: MemoryFrame, asked_at: float) -> None:
         arrive = self._arrive_from_client if frame.plane == "request" else self._arrive_from_subscriber
         try:
             arrive(port, frame, asked_at)
         except AskLater:
             self._waiting.append((port, frame, asked_at))
 
-    def _arrive_from_client(self, port: _Port, frame: MemoryFrame, asked_at: float) -> None:
+    def _arrive_from_client(self, port: _MemoryPort, frame: MemoryFrame, asked_at: float) -> None:
         if len(frame.parts[0]) > self.limits.client_frame_bytes:
             return
         connection = frame.source.encode()
@@ -408,7 +408,7 @@ class MemoryTransport:
             connection = HANDLE.pack(key_number, int(frame.source.rpartition("-")[2])) + connection
         self._arrive(port, (connection, frame.parts[0]))
 
-    def _arrive_from_subscriber(self, port: _Port, frame: MemoryFrame, asked_at: float) -> None:
+    def _arrive_from_subscriber(self, port: _MemoryPort, frame: MemoryFrame, asked_at: float) -> None:
         payload = frame.parts[0]
         topic = payload[1:]
         if not is_subscription(payload) or len(topic) > self.limits.topic_bytes:
@@ -422,7 +422,7 @@ class MemoryTransport:
         else:
             self._counters.report("subscription_refused", f"port={port.name}")
 
-    def _unsubscribe(self, port: _Port, name: str, topic: bytes) -> None:
+    def _unsubscribe(self, port: _MemoryPort, name: str, topic: bytes) -> None:
         """The publisher is notified only when the last subscriber of a topic leaves."""
         subscribers = port.subscriptions.get(topic, set())
         subscribers.discard(name)

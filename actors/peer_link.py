@@ -14,7 +14,7 @@ _POLLOUT = int(zmq.POLLOUT)
 SHORT_PAUSES_SECONDS = 1.0
 
 
-class Sender:
+class PeerSocket:
     """A DEALER to a peer; owned by its transport."""
 
     __slots__ = ("send", "socket")
@@ -43,8 +43,8 @@ class PeerLink:
     def __init__(
         self, ordinary: Socket, express: Socket, endpoint: NamedEndpoint, keys: PeerKeys | None
     ) -> None:
-        self.ordinary = Sender(ordinary)
-        self.express = Sender(express)
+        self.ordinary = PeerSocket(ordinary)
+        self.express = PeerSocket(express)
         self.descriptor = sockets.descriptor(express)
         self.is_connected = False  # when it was last checked
         self.endpoint = endpoint

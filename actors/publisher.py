@@ -27,7 +27,7 @@ import zmq
 from actors import sockets
 from actors.drop_counters import Counters
 from actors.errors import LibraryCannotStart
-from actors.send_wait_budget import Patience
+from actors.send_wait_budget import SendWaitBudget
 from actors.sockets import DONTWAIT, EVENTS, POLLIN, SENDMORE, Socket
 
 # How long one turn of the loop waits for the thread, in all. This is far less than an election timeout. It is
@@ -55,8 +55,8 @@ class Publisher:
         self._descriptor = sockets.descriptor(socket)
         self._signal = select.poll()
         self._signal.register(self._descriptor, select.POLLIN)
-        self._patience = PATIENCE_SECONDS  # what is left of it in this turn
-        self._for_room = Patience()
+        self._send_wait_budget = PATIENCE_SECONDS  # what is left of it in this turn
+        self._for_room = SendWaitBudget()
         self._was_used = False  # in this turn
         self.is_away = False  # the thread has the socket, and the loop has gone on
         self.is_jammed = False  # from JAM_SECONDS without the socket until all its frames are read
@@ -100,7 +100,7 @@ class Publisher:
             return False
         has_frames = self._is_free() and bool(int(self._socket.get(EVENTS)) & POLLIN)
         self.is_jammed &= self.is_away or has_frames
-        self._was_used, self._patience = self.is_away or self.is_jammed, PATIENCE_SECONDS
+        self._was_used, self._send_wait_budget = self.is_away or self.is_jammed, PATIENCE_SECONDS
         return has_frames
 
     def notices_jam(self, now: float) -> bool:
@@ -146,12 +146,12 @@ class Publisher:
         began = time.monotonic()
         self._orders.put(True)
         try:
-            _check(self._results.get(timeout=max(0.0, self._patience)))
+            _check(self._results.get(timeout=max(0.0, self._send_wait_budget)))
         except Empty:
             self.is_away, self._jam_due = True, self._jam_due or began + JAM_SECONDS
             self._poller.modify(self._descriptor, 0)  # its signal would wake the loop again and again
             self._wake()  # the thread may have ended just before it could see `is_away`
-        self._patience -= time.monotonic() - began
+        self._send_wait_budget -= time.monotonic() - began
         return not self.is_away
 
     def _send_parts(self, parts: list[bytes]) -> bool:

@@ -14,7 +14,7 @@ _SHARE: Final = 0.1  # of the time, in the long run
 _PAUSE_SECONDS: Final = 0.0002
 
 
-class Patience:
+class SendWaitBudget:
     """Owned by one port."""
 
     def __init__(self) -> None:

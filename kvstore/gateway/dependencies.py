@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from actors.transport import ServerTransport
-from kvstore.gateway.alarms.members_behind import Stored
+from kvstore.gateway.alarms.members_behind import ReplicationProgress
 from kvstore.gateway.clients.watchers import Watchers
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.remedies import AlarmCause
@@ -73,12 +73,12 @@ class Applier(Protocol):
 class Replication(Protocol):
     """See `kvstore/node/store_replication.py`."""
 
-    def stored(self) -> Stored | None: ...  # None unless this node leads
+    def stored(self) -> ReplicationProgress | None: ...  # None unless this node leads
     def let_fall_behind(self, may: bool) -> None: ...  # is told SpaceAlarm.may_fall_behind()
 
 
 class MemoryUse(NamedTuple):
-    """The arguments of MemoryJudge.judge()."""
+    """The arguments of MemoryWatermarks.evaluate()."""
 
     own_bytes: int
     free_bytes: int

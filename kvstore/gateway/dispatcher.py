@@ -15,15 +15,15 @@ from kvstore import protocol
 from kvstore.base.codes import CHANNEL_BYTE, USER_TAG, VERSION_BYTE, WAIT
 from kvstore.gateway.admission.gate import Gate
 from kvstore.gateway.admission.rate_refusals import RateRefusals
-from kvstore.gateway.admission.scheduler import Intake
+from kvstore.gateway.admission.scheduler import Scheduler
 from kvstore.gateway.clients.callers import Callers
-from kvstore.gateway.clients.connections import Connections
+from kvstore.gateway.clients.connections import ClientConnections
 from kvstore.gateway.clients.relay import Relay
 from kvstore.gateway.clients.session_names import SessionNames
 from kvstore.gateway.json.parsing import is_json
 from kvstore.gateway.json.requests import JsonRequests
 from kvstore.gateway.monitoring.status_requests import StatusRequests
-from kvstore.gateway.monitoring.usage_report import Overview
+from kvstore.gateway.monitoring.usage_report import UsageReport
 from kvstore.gateway.pending_requests import (
     PendingFrame,
 )
@@ -34,7 +34,7 @@ from kvstore.gateway.refusals import (
 )
 from kvstore.gateway.replies.sender import OF_STORE, Replies
 from kvstore.gateway.replies.wrong_types import explained_frame
-from kvstore.gateway.waiting.locks import Turns
+from kvstore.gateway.waiting.locks import LockWaiters
 from kvstore.protocol.leases import OWNERLESS_GRANT
 from kvstore.protocol.users import user_tag_of_body
 from raft.actor_messages import (
@@ -45,22 +45,22 @@ _CHANGES = (protocol.WRITE, protocol.ADMIN)
 ALWAYS_ANSWERED = (protocol.STATUS, protocol.METRICS)  # answered even by a node that is out of service
 
 
-class Reception:
+class Dispatcher:
     """Decodes client frames, and dispatches them. Owned by the gateway, which is the `host`."""
 
     def __init__(
         self,
         host: Actor,
         *,
-        connections: Connections,
+        connections: ClientConnections,
         callers: Callers,
-        overview: Overview,
+        usage: UsageReport,
         replies: Replies,
         gate: Gate,
-        intake: Intake,
+        scheduler: Scheduler,
         relay: Relay,
         json: JsonRequests,
-        turns: Turns,
+        lock_waiters: LockWaiters,
         status_requests: StatusRequests,
         session_names: SessionNames | None,
         exhausted_limits: set[bytes],
@@ -71,13 +71,13 @@ class Reception:
         self._host = host
         self._connections = connections
         self._callers = callers
-        self._overview = overview
+        self._usage = usage
         self._replies = replies
         self._gate = gate
-        self._intake = intake
+        self._scheduler = scheduler
         self._relay = relay
         self._json = json
-        self._turns = turns
+        self._lock_waiters = lock_waiters
         self._status_requests = status_requests
         self._session_names = session_names
         self._counters = counters
@@ -148,7 +148,7 @@ class Reception:
         self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
     ) -> None:
         if frame.kind == WAIT:  # its bytes count with each look
-            self._turns.take_all(frame, bodies, now)
+            self._lock_waiters.take_all(frame, bodies, now)
             return
         frame.caller.received_bytes += frame.size_bytes
         if frame.kind not in ALWAYS_ANSWERED:
@@ -193,15 +193,15 @@ class Reception:
         for caller, run in groupby(bodies, lambda body: self._callers.acting(proxy, user_tag_of_body(body))):
             parts.append((part := frame.part(start, some := list(run)), some))
             part.caller, start = caller, start + len(some)
-        is_metered = any(part.caller.tenant.throttle for part, _ in parts)
+        is_metered = any(part.caller.tenant.rate_limiter for part, _ in parts)
         for part, some in parts:
             self.take(part, some, now, goes_on=is_metered)
         if not is_metered and self._gate.admit(frame, now, bodies):
-            self._intake.take(frame, bodies, now)
+            self._scheduler.take(frame, bodies, now)
 
     def take(self, frame: PendingFrame, bodies: list[bytes], now: float, *, goes_on: bool = True) -> None:
         """Counts one caller's reads or writes, and passes them to admission if `goes_on` is set."""
-        caller, paths = frame.caller, self._overview.paths
+        caller, paths = frame.caller, self._usage.paths
         caller.received_bytes += frame.size_bytes
         if frame.is_write:
             caller.writes += frame.count
@@ -216,11 +216,11 @@ class Reception:
         if self.rates.exhausted and goes_on and frame.is_write and self.rates.take(frame, bodies):
             return
         if goes_on and self._gate.admit(frame, now, bodies):
-            self._intake.take(frame, bodies, now)
+            self._scheduler.take(frame, bodies, now)
 
     def _admit(self, frame: PendingFrame, bodies: list[bytes]) -> None:
         if self._gate.admit(frame, now := self._host.now(), bodies):
-            self._intake.take(frame, bodies, now)
+            self._scheduler.take(frame, bodies, now)
 
 
 def tagged(bodies: list[bytes], tag: bytes) -> list[bytes]:

@@ -3,7 +3,7 @@
 Knows the clocks and the history. `kvstore/store/doubts.py` explains what follows from it.
 """
 
-from kvstore.gateway.cluster.clocks import Clocks
+from kvstore.gateway.cluster.clocks import ClusterClock
 from kvstore.protocol.history import time_body
 from kvstore.state_machine.state_machine import StoreMachine
 
@@ -11,7 +11,7 @@ from kvstore.state_machine.state_machine import StoreMachine
 class ClockNotes:
     """Implements raft's Housekeeper; owned by one applier."""
 
-    def __init__(self, machine: StoreMachine, clocks: Clocks) -> None:
+    def __init__(self, machine: StoreMachine, clocks: ClusterClock) -> None:
         self._machine = machine
         self._clocks = clocks
 

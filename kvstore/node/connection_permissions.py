@@ -18,7 +18,7 @@ from actors import System, Transport
 from actors.connection_permissions import EVERYTHING, AskLater, DetailedGuard, Extent, KeyPair
 from actors.transport import PEER_PORT
 from kvstore.gateway.auth.allowed_public_keys import KeyInDoubt, KnownKeys
-from kvstore.gateway.auth.audit import RefusalLog, origin
+from kvstore.gateway.auth.audit import RefusalLog, address_suffix
 from kvstore.gateway.monitoring.usage_report import OBSERVER_NUMBER
 from kvstore.protocol.users import Right
 from kvstore.state_machine.state_machine import StoreMachine
@@ -52,7 +52,7 @@ class NodeGuard(DetailedGuard):
         """Begins a phase. The transport was made with this guard, so the constructor cannot be given it."""
         self._system, self._transport, self._machine = system, transport, machine
 
-    def _judge_again(self) -> None:
+    def _reauthorize(self) -> None:
         if self._transport is not None:
             self._transport.judge_again()
 
@@ -65,7 +65,7 @@ class NodeGuard(DetailedGuard):
         for (number, *_), owner in zip(known.keys, known.owners):
             by_owner.setdefault(owner, []).append(number)
         self._keys_of_owner = {number: numbers for numbers in by_owner.values() for number in numbers}
-        self._judge_again()
+        self._reauthorize()
 
     def detach(self) -> None:
         """The node begins again, maybe with other data. Nothing here may keep the earlier store alive."""
@@ -84,7 +84,7 @@ class NodeGuard(DetailedGuard):
         """Take the keys of a changed key file."""
         self.keys = keys
         self._trusted = _trusted_by(keys)
-        self._judge_again()
+        self._reauthorize()
 
     # What the transport asks.
 
@@ -106,7 +106,7 @@ class NodeGuard(DetailedGuard):
         number = self._number_of(port, public_key, asked_at)
         if number is None and asked_at > -math.inf:  # otherwise it is an existing connection, which is cut
             name = self._names.get(public_key)
-            more = ("" if name is None else f" removed={name!r}") + origin(address)
+            more = ("" if name is None else f" removed={name!r}") + address_suffix(address)
             what = "event=key_refused port=%s key=%s%s"
             self._refusals.write(time.monotonic(), what, port, key_text(public_key), more)
         return number

@@ -28,7 +28,7 @@ from kvstore.backup.encryption import (
 from kvstore.backup.etcd_file import begins_as_etcd, last_revision
 from kvstore.base.codes import ETCD
 from kvstore.errors import AssentError
-from kvstore.node.source_watch import NO_BASE_YET, End, Point, Source
+from kvstore.node.source_watch import NO_BASE_YET, HistoryPoint, RestorePoint, RestoreSource
 from kvstore.system.durable_files import is_missing
 from kvstore.system.key_files import KeyFileUnusable, read_encryption_key
 from raft.disk.snapshot_files import header_in
@@ -40,7 +40,7 @@ READ_ERRORS: Final = (AssentError, StorageError, KeyFileUnusable, OSError)
 _NO_CONTENT: Final = re.compile(r"|lost\+found|\..*")
 
 
-def read_source(address: str, key_file: Path | None, *, tries_files: bool = False) -> Source:
+def read_source(address: str, key_file: Path | None, *, tries_files: bool = False) -> RestoreSource:
     """Reports every failure of the storage or the key in its result. `tries_files` fills `denied` and
     `beat`."""
     try:
@@ -48,10 +48,10 @@ def read_source(address: str, key_file: Path | None, *, tries_files: bool = Fals
         if (storage := archive_at(source, is_patient=False)) is None:
             return _of_backup(source, key)
         if is_empty(storage):
-            return Source("empty")
+            return RestoreSource("empty")
         return _of_lineage(Lineage(with_key(storage, key)), tries_files)
     except READ_ERRORS as error:
-        return Source("unreadable", str(error))
+        return RestoreSource("unreadable", str(error))
 
 
 def noted_successors(address: str, key_file: Path | None) -> dict[str, str]:
@@ -91,26 +91,28 @@ def check_has_base(lineage: Lineage) -> None:
         )
 
 
-def _of_lineage(lineage: Lineage, tries_files: bool) -> Source:
+def _of_lineage(lineage: Lineage, tries_files: bool) -> RestoreSource:
     if not lineage.clusters:
         check_has_base(lineage)
     why = lineage.why_uncertain()
     if not lineage.based:
-        return Source("archive", why or NO_BASE_YET, tuple(lineage.clusters))
+        return RestoreSource("archive", why or NO_BASE_YET, tuple(lineage.clusters))
     last = lineage.based[-1]
     newest, base_ms = last.record.owner if last.record else None, last.catalog.bases[-1].mark.time_ms
-    end = End(last.cluster_id, last.catalog.restorable_index) if last.cluster_id else None
+    end = RestorePoint(last.cluster_id, last.catalog.restorable_index) if last.cluster_id else None
     denied = _why_denied(last) if tries_files else ""
-    source = Source("archive", why, tuple(lineage.clusters), newest, last.replaced, base_ms, end, denied)
+    source = RestoreSource(
+        "archive", why, tuple(lineage.clusters), newest, last.replaced, base_ms, end, denied
+    )
     with suppress(ArchiveUnavailable):  # no restore needs this file
         source = source._replace(beat=read_beat(last) if tries_files else None)
     return source._replace(reach=_reach(last.catalog), has_met_fork=last.catalog.has_met_fork)
 
 
-def _reach(catalog: Catalog) -> Point:
+def _reach(catalog: Catalog) -> HistoryPoint:
     """The time in the name of a base is that of the archiver's clock, so only log files tell one."""
     time_ms = catalog.log_files[-1].mark.time_ms if catalog.log_files else 0
-    return Point(catalog.known_index, catalog.spans[-1].end.revision, time_ms)
+    return HistoryPoint(catalog.known_index, catalog.spans[-1].end.revision, time_ms)
 
 
 def _why_denied(part: Part) -> str:
@@ -128,7 +130,7 @@ def _why_denied(part: Part) -> str:
     return ""
 
 
-def _of_backup(source: Path | str, key: EncryptionKey | None) -> Source:
+def _of_backup(source: Path | str, key: EncryptionKey | None) -> RestoreSource:
     """A packed file hides its key and its end, and passes."""
     if isinstance(source, Path):
         source = etcd_database_in(source) or source
@@ -143,8 +145,8 @@ def _of_backup(source: Path | str, key: EncryptionKey | None) -> Source:
         check_key(source, key_id_in(head), key.id if key else "")
     with suppress(DamagedTree, Undecryptable):  # to find damage is the task of a restore
         if begins_as_etcd(head) and isinstance(source, Path):
-            return Source("backup", end=End(ETCD, last_revision(source)))
+            return RestoreSource("backup", end=RestorePoint(ETCD, last_revision(source)))
         plain = next(decrypted(BytesIO(head), key)) if key and key_id_in(head) else head
         if header := header_in(plain):
-            return Source("backup", end=End(header.cluster_id, header.meta.index))
-    return Source("backup")
+            return RestoreSource("backup", end=RestorePoint(header.cluster_id, header.meta.index))
+    return RestoreSource("backup")

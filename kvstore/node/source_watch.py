@@ -26,14 +26,14 @@ DEADLINE_SECONDS: Final = 60.0
 STALE_MS: Final = 3_600_000  # the times of a base backup in its name and in the cluster are of two clocks
 
 
-class End(NamedTuple):
+class RestorePoint(NamedTuple):
     """What a restore from a source would bring back."""
 
     cluster_id: str
     position: int  # the last log index, or the revision of a file of etcd
 
 
-class Point(NamedTuple):
+class HistoryPoint(NamedTuple):
     """How far a past has come. Within one past, none of these falls as another one rises."""
 
     log_index: int
@@ -41,20 +41,20 @@ class Point(NamedTuple):
     time_ms: int  # of the history; 0: not known, or it was set back once
 
     @classmethod
-    def of(cls, store: StoreMachine) -> Point:
+    def of(cls, store: StoreMachine) -> HistoryPoint:
         stamps = store.history.stamps
         return cls(store.applied_index, store.revision, stamps.time_ms if len(stamps.epochs) == 1 else 0)
 
 
-class Progress(NamedTuple):
+class ArchiveProgress(NamedTuple):
     """How far the cluster and its archivers are, as one node sees it."""
 
-    applied: Point | None = None  # None: the node may be behind the others
+    applied: HistoryPoint | None = None  # None: the node may be behind the others
     commit_index: int = 0
     saved_indexes: tuple[int, ...] = ()  # of each archiver that keeps up
 
 
-class Source(NamedTuple):
+class RestoreSource(NamedTuple):
     kind: Literal["unreadable", "empty", "backup", "archive"]
     why: str = ""  # an unreadable source cannot be read, or an archive cannot be restored as it is
     # In quotes, or the NamedTuple would carry out the lazy import.
@@ -62,9 +62,9 @@ class Source(NamedTuple):
     newest: "Owner | None" = None  # the last of those that has saved a base backup  # noqa: UP037
     replaced: tuple[str, ...] = ()  # the ids of the clusters before `newest`
     base_ms: int = 0  # when the last base backup of `newest` was taken; 0: not known
-    end: End | None = None  # None: names and heads do not tell
+    end: RestorePoint | None = None  # None: names and heads do not tell
     denied: str = ""  # why a file of an archive cannot be read, although its names can
-    reach: Point | None = None  # of the last files of `newest`, whether or not they can be restored
+    reach: HistoryPoint | None = None  # of the last files of `newest`, whether or not they can be restored
     has_met_fork: bool = False  # an archiver has refused nodes of `newest`, and none has gone on since
     beat: bytes | None = None  # the heartbeat of `newest`
     is_contested: bool = False  # this cluster replaces `newest`, whose heartbeat still changes
@@ -75,7 +75,7 @@ class Source(NamedTuple):
         return self.newest.cluster_id if is_replaced and self.newest else ""
 
 
-class Known(NamedTuple):
+class ClusterFacts(NamedTuple):
     """What a cluster knows of itself."""
 
     cluster_id: str
@@ -87,7 +87,7 @@ class Known(NamedTuple):
     has_ended_archives: bool = False  # an operator has ended its archives, and no archiver has come since
 
     @classmethod
-    def of(cls, cluster_id: int, store: StoreMachine, members: Configuration) -> Known:
+    def of(cls, cluster_id: int, store: StoreMachine, members: Configuration) -> ClusterFacts:
         history = store.history
         own = {name: each.base_ms for name, each in history.archives.by_name.items() if name and each.base_ms}
         replaced = tuple(each for each, _ in history.descent.replaced)
@@ -98,7 +98,7 @@ class Known(NamedTuple):
         return cls(f"{cluster_id:016x}", replaced, archives, base_ms, end, is_lost, has_ended)
 
 
-def fault_of(source: Source, known: Known) -> str:
+def fault_of(source: RestoreSource, known: ClusterFacts) -> str:
     """Returns what is wrong with a source, as the rest of a sentence about it, or nothing."""
     archived = f"this cluster is archived at {' and '.join(known.archives)}"
     if source.kind == "unreadable":
@@ -151,7 +151,9 @@ def fault_of(source: Source, known: Known) -> str:
     return ""
 
 
-def other_past(source: Source, known: Known, progress: Progress, saved_index: int) -> str:
+def other_past(
+    source: RestoreSource, known: ClusterFacts, progress: ArchiveProgress, saved_index: int
+) -> str:
     """Returns what shows that an archive with this cluster's id is not its own past, or nothing.
 
     A copy of the disks has the same id, and paths differ between machines. But the cluster's own archive ends
@@ -177,7 +179,7 @@ def other_past(source: Source, known: Known, progress: Progress, saved_index: in
     return ""
 
 
-def _foreign(end: End | None, known: Known) -> str:
+def _foreign(end: RestorePoint | None, known: ClusterFacts) -> str:
     """Returns what a file is, if it is known to be neither the origin of this cluster nor its backup."""
     if end is None or end.cluster_id == known.cluster_id or known.is_descent_lost:
         return ""
@@ -198,7 +200,7 @@ class Predecessor:
         self._since = 0.0
         self.may_live = self.lives = False
 
-    def see(self, source: Source, known: Known, now: float) -> None:
+    def see(self, source: RestoreSource, known: ClusterFacts, now: float) -> None:
         newest = source.newest.cluster_id if source.newest else ""
         beat = source.beat if newest in known.replaced and newest != known.cluster_id else None
         if beat != self._beat:
@@ -212,17 +214,17 @@ class SourceWatch(Actor):
 
     name = "source"
 
-    def __init__(self, address: str, read: Callable[[], Source], *, may_be_empty: bool) -> None:
+    def __init__(self, address: str, read: Callable[[], RestoreSource], *, may_be_empty: bool) -> None:
         super().__init__()
         self._address, self._read, self._may_be_empty = address, read, may_be_empty
         self._wake = threading.Event()
         self._is_ending = False
-        self._known: Known | None = None
-        self._progress = Progress()
+        self._known: ClusterFacts | None = None
+        self._progress = ArchiveProgress()
         self._saved_index = 0  # all expected archives are known to have reached it
         # The thread replaces these two. A source is judged by what was known before it was read, because an
         # archiver first writes its files, and then tells the cluster.
-        self._last: tuple[Source, Known, int] | None = None
+        self._last: tuple[RestoreSource, ClusterFacts, int] | None = None
         self._reading_since: float | None = None
 
     def on_start(self) -> None:
@@ -235,7 +237,7 @@ class SourceWatch(Actor):
     def receive(self, batch: list[tuple[Address, object]]) -> None:
         pass
 
-    def causes(self, known: Known | None, progress: Progress) -> Iterator[AlarmCause]:
+    def causes(self, known: ClusterFacts | None, progress: ArchiveProgress) -> Iterator[AlarmCause]:
         self._progress = progress
         if known and 0 < len(known.archives) <= len(progress.saved_indexes):
             before, self._saved_index = self._saved_index, min(progress.saved_indexes)
@@ -244,7 +246,7 @@ class SourceWatch(Actor):
         if trouble := self.trouble(known):
             yield AlarmCause("restore_source", self.node, f"on {self.node}, {trouble}")
 
-    def trouble(self, known: Known | None) -> str:
+    def trouble(self, known: ClusterFacts | None) -> str:
         """Returns what is wrong with the settings of the restore, or nothing. Never blocks."""
         if known != self._known:
             self._known = known
@@ -262,7 +264,7 @@ class SourceWatch(Actor):
             found.append(f"{setting} is empty, and no archiver writes to it")
         return "; ".join(found)
 
-    def _fault(self, source: Source, known: Known, saved_index: int) -> str:
+    def _fault(self, source: RestoreSource, known: ClusterFacts, saved_index: int) -> str:
         return fault_of(source, known) or other_past(source, known, self._progress, saved_index)
 
     def _watch(self) -> None:
@@ -281,7 +283,7 @@ class SourceWatch(Actor):
             try:
                 source = self._read()
             except Exception as error:  # the watch must outlive whatever a storage sends
-                source = Source("unreadable", repr(error))
+                source = RestoreSource("unreadable", repr(error))
             predecessor.see(source, known, time.monotonic())
             source = source._replace(is_contested=predecessor.lives)
             self._last, self._reading_since = (source, known, due_index), None

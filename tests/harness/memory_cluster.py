@@ -13,7 +13,7 @@ from actors import ManualClock, MemoryClient, MemoryNetwork, System
 from kvstore import protocol
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
-from kvstore.node.find_own_cluster import Origin
+from kvstore.node.find_own_cluster import Bootstrap
 from kvstore.node.node import LIMITS
 from kvstore.node.wiring import build_system
 from kvstore.protocol import Refusal, Results
@@ -115,7 +115,7 @@ class MemoryCluster:
             else None,
             rng=(rng := random.Random(self.rng.getrandbits(64))),
             platform=simulated_platform(rng, self.gauges.get(name)),
-            origin=Origin(
+            bootstrap=Bootstrap(
                 self.cluster_ids[name],
                 self.storage_ids[name],
                 members,

@@ -17,7 +17,7 @@ from actors.memory_transport import MemoryFrame
 from actors.transport import PEER_PORT
 from kvstore.gateway.gateway_actor import GatewayActor
 from kvstore.node.config.settings import NodeSettings
-from kvstore.node.find_own_cluster import Origin, origin_of
+from kvstore.node.find_own_cluster import Bootstrap, bootstrap_of
 from kvstore.node.node import LIMITS
 from kvstore.node.store_applier import StoreApplier
 from kvstore.node.wiring import build_system
@@ -215,7 +215,7 @@ class Cluster:
             members=self._founders if node.is_founder else {},
         )
         settings = settings_of(node.name, self._founders, self.swarm)
-        self._serve(node, settings, directory, origin_of(directory, settings))
+        self._serve(node, settings, directory, bootstrap_of(directory, settings))
 
     def _transport(self) -> NamingTransport:
         limits = replace(LIMITS, peer_frames=8, drain_frames=4) if self.swarm.tiny_queues else LIMITS
@@ -225,7 +225,7 @@ class Cluster:
         return node.date_at_start + self.schedule.now + node.clock.busy_seconds
 
     def _serve(
-        self, node: SimulatedNode, settings: NodeSettings, directory: DataDirectory, origin: Origin
+        self, node: SimulatedNode, settings: NodeSettings, directory: DataDirectory, origin: Bootstrap
     ) -> None:
         swarm = self.swarm
         node.data = self.ledger.directory(node.name, node.storage_id)
@@ -241,7 +241,7 @@ class Cluster:
             unix_time=partial(self.date_of, node),
             rng=(rng := Random(node.rng.getrandbits(64))),
             platform=simulated_platform(rng),
-            origin=origin,
+            bootstrap=origin,
             fence=directory.fence(),
             guard=guard,
         )

@@ -139,7 +139,7 @@ def an_expired_call_takes_its_silence_with_it(patch: pytest.MonkeyPatch) -> None
 
 
 def a_member_that_stores_nothing_counts_as_healthy(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(MembersBehind, "judge", lambda *_: None)
+    patch.setattr(MembersBehind, "evaluate", lambda *_: None)
 
 
 def a_repeated_command_is_applied_again(patch: pytest.MonkeyPatch) -> None:

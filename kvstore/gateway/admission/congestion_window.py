@@ -24,7 +24,7 @@ _BASE_WEIGHT: Final = 0.125  # of a new time, if it is longer than the base
 _MIN_WEIGHT: Final = 0.002  # likewise, for the least time
 
 
-class Window:
+class CongestionWindow:
     """Two sizes, in work: `narrow` is for times when a quiet tenant writes, too. Owned by FairQueue."""
 
     __slots__ = ("_base_seconds", "_least_seconds", "narrow", "pause_seconds", "wide")

@@ -11,7 +11,7 @@ served by deficit round robin. So the writes of one tenant keep their order.
 from collections import deque
 from typing import Final
 
-from kvstore.gateway.admission.congestion_window import FAR_PARTS, Window
+from kvstore.gateway.admission.congestion_window import FAR_PARTS, CongestionWindow
 from kvstore.gateway.clients.callers import Tenant
 from kvstore.gateway.pending_requests import Batch, PendingFrame, PendingFrames
 
@@ -30,7 +30,7 @@ class FairQueue:
 
     def __init__(self, pending: PendingFrames) -> None:
         self._pending = pending
-        self._window = Window()
+        self._window = CongestionWindow()
         self._bulk = 0  # the work of all bulk that is under way
         self.waiting: deque[Tenant] = deque()  # exactly the tenants with a queue; it is the first one's turn
         self._heavy = Tenant()  # offered bulk last
@@ -46,7 +46,7 @@ class FairQueue:
 
     def begin_leading(self) -> None:
         """The other nodes may be at another distance than when this node last led."""
-        self._window = Window()
+        self._window = CongestionWindow()
 
     def _age(self, tenant: Tenant) -> None:
         periods, tenant.period = self._period - tenant.period, self._period

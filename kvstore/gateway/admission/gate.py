@@ -2,7 +2,7 @@
 
 from kvstore import protocol
 from kvstore.gateway.admission.lease_renewals import is_renewal
-from kvstore.gateway.monitoring.usage_report import Overview
+from kvstore.gateway.monitoring.usage_report import UsageReport
 from kvstore.gateway.pending_requests import PendingFrame, PendingFrames
 from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
 from kvstore.gateway.replies.sender import Replies
@@ -12,9 +12,9 @@ from raft.actor_messages import Reason
 class Gate:
     """Owned by the gateway, which keeps the public fields up to date."""
 
-    def __init__(self, pending: PendingFrames, overview: Overview, replies: Replies) -> None:
+    def __init__(self, pending: PendingFrames, usage: UsageReport, replies: Replies) -> None:
         self._pending = pending
-        self._overview = overview
+        self._usage = usage
         self._replies = replies
         self.is_leader = False
         self.leader_id: str | None = None
@@ -44,5 +44,5 @@ class Gate:
         if is_urgent and self._pending.has_room_for(frame, is_urgent=True):
             return True
         fullest = max(self._pending.usage(), key=lambda each: each[1] / each[2])
-        self._replies.refuse_overloaded(frame, limit_cause(self._overview.reached(*fullest, now)))
+        self._replies.refuse_overloaded(frame, limit_cause(self._usage.reached(*fullest, now)))
         return False

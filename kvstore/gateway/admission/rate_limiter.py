@@ -14,7 +14,7 @@ BURST_SECONDS: Final = 1.000_001  # rounding must not cost a limit of one reques
 STEP_SECONDS: Final = 0.05  # requests that are due within this time go on together
 
 
-class Throttle:
+class RateLimiter:
     """Of one user. Owned by its tenant."""
 
     __slots__ = ("_byte_rate", "_bytes_at", "_request_rate", "_requests_at", "held", "rates")

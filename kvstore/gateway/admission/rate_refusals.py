@@ -11,7 +11,7 @@ from typing import Final
 import msgpack
 
 from kvstore import protocol
-from kvstore.gateway.pending_requests import Look, PendingFrame
+from kvstore.gateway.pending_requests import InternalRead, PendingFrame
 from kvstore.gateway.refusals import Cause
 from kvstore.gateway.replies.sender import Replies
 from kvstore.protocol.command_decoding import decode_write
@@ -25,7 +25,7 @@ PassOn = Callable[[PendingFrame, list[bytes]], None]
 
 
 @dataclass(slots=True)
-class _Question(Look):
+class _RateProbe(InternalRead):
     replies: Replies
     pass_on: PassOn
     frame: PendingFrame
@@ -50,7 +50,7 @@ class RateRefusals:
         self._pass_on = pass_on
         self._forget_at = 0.0
 
-    def tend(self, now: float) -> None:
+    def tick(self, now: float) -> None:
         """Clears the keys periodically, so that writes are scanned only after a recent refusal."""
         if now >= self._forget_at:
             self.exhausted.clear()
@@ -77,6 +77,6 @@ class RateRefusals:
 
     def _ask(self, frame: PendingFrame, body: bytes) -> None:
         tag, write = user_tag_and_body(body)
-        question = _Question(self._replies, self._pass_on, frame, body)
+        question = _RateProbe(self._replies, self._pass_on, frame, body)
         read = replace(frame, first_request_id=0, is_write=False, kind=protocol.READ, request=question)
         self._pass_on(read, [tag + refused_rate_body(write)])

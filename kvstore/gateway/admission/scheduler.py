@@ -14,10 +14,10 @@ from typing import Final
 from kvstore.base.codes import READ, WRITE
 from kvstore.gateway.admission.fair_queue import FairQueue
 from kvstore.gateway.admission.lease_renewals import LeaseRenewals, is_renewal, units_of
-from kvstore.gateway.admission.rate_limiter import Throttle
+from kvstore.gateway.admission.rate_limiter import RateLimiter
 from kvstore.gateway.alarms.space_alarm import MAX_DECODE_SECONDS, SpaceAlarm, split_frame
 from kvstore.gateway.clients.callers import Callers, Tenant
-from kvstore.gateway.monitoring.usage_report import Overview
+from kvstore.gateway.monitoring.usage_report import UsageReport
 from kvstore.gateway.pending_requests import NOTICE_SECONDS, Batch, PendingFrame, PendingFrames
 from kvstore.gateway.refusals import CAUSES, Cause, limit_cause
 from raft.actor_messages import Reason
@@ -25,13 +25,13 @@ from raft.actor_messages import Reason
 LONGEST_HOLD_SECONDS: Final = 30.0  # the longest that a write waits for its user's rate limit
 
 
-class Intake:
+class Scheduler:
     """Collects admitted requests into `batches`, which its gateway sends at the end of a turn."""
 
     def __init__(
         self,
         pending: PendingFrames,
-        overview: Overview,
+        usage: UsageReport,
         space_alarm: SpaceAlarm,
         *,
         refuse: Callable[[PendingFrame, Cause], None],
@@ -39,7 +39,7 @@ class Intake:
         now: Callable[[], float],
     ) -> None:
         self._pending = pending
-        self._overview = overview
+        self._usage = usage
         self._space_alarm = space_alarm
         self._refuse = refuse
         self._count = count
@@ -48,33 +48,33 @@ class Intake:
         self.renewals = LeaseRenewals()
         self.fair_queue = FairQueue(pending)
         self._limited: list[Tenant] = []  # the users that have a rate limit
-        self.holding: dict[Throttle, None] = {}  # an ordered set: the rate limiters that delay writes
+        self.holding: dict[RateLimiter, None] = {}  # an ordered set: the rate limiters that delay writes
 
     def follow_rates(self, callers: Callers, rates: list[tuple[int, int, int]], now: float) -> None:
         """Installs the users' rate limits. Writes that a changed limit was holding back proceed at once."""
         wanted = {callers.user(number): (requests, size) for number, requests, size in rates}
         for tenant in self._limited:
-            if tenant.throttle is not None and tenant.throttle.rates != wanted.get(tenant):
-                self._release(tenant.throttle, float("inf"), now)
-                tenant.throttle = None
+            if tenant.rate_limiter is not None and tenant.rate_limiter.rates != wanted.get(tenant):
+                self._release(tenant.rate_limiter, float("inf"), now)
+                tenant.rate_limiter = None
         for tenant, each in wanted.items():
-            tenant.throttle = tenant.throttle or Throttle(*each)
+            tenant.rate_limiter = tenant.rate_limiter or RateLimiter(*each)
         self._limited = list(wanted)
 
     def take(self, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         tenant = frame.caller.tenant
         if frame.kind != WRITE:
-            if tenant.throttle is None:
+            if tenant.rate_limiter is None:
                 self._take_read(frame, bodies, frame.kind)
             else:
-                self._meter(tenant.throttle, frame, bodies, now)
+                self._meter(tenant.rate_limiter, frame, bodies, now)
         elif is_renewal(bodies) and self.fair_queue.passes_renewal(tenant, units_of(bodies[0])):
             self.renewals.add(self._pending.add(frame), bodies)
-        elif tenant.throttle is None:
+        elif tenant.rate_limiter is None:
             self._take_write(frame, bodies, now)
         else:
             for part, part_bodies in self._without_renewals(frame, bodies):
-                self._meter(tenant.throttle, part, part_bodies, now)
+                self._meter(tenant.rate_limiter, part, part_bodies, now)
 
     def _take_read(self, frame: PendingFrame, bodies: list[bytes], kind: int) -> None:
         reads = self.batches[kind]
@@ -98,7 +98,7 @@ class Intake:
 
     # -- the rate limits of a user ---------------------------------------------------------------------
 
-    def _meter(self, throttle: Throttle, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
+    def _meter(self, rate_limiter: RateLimiter, frame: PendingFrame, bodies: list[bytes], now: float) -> None:
         """Applies a user's rate limit to a frame: each part proceeds, waits, or is refused.
 
         Writes wait for as long as their request's timeout allows, because a refusal would change their order.
@@ -109,27 +109,27 @@ class Intake:
         if frame.kind == WRITE and not frame.caller.is_acting:
             latest = max(now, min(frame.expires_at - 2 * NOTICE_SECONDS, now + LONGEST_HOLD_SECONDS))
         start, is_late = 0, False
-        for due_at, count in throttle.steps(bodies, now, latest):
+        for due_at, count in rate_limiter.steps(bodies, now, latest):
             some = bodies[start : start + count]
             part = frame if count == len(bodies) else frame.part(start, some)
             start += count
             if frame.kind != WRITE:
                 self._take_read(part, some, frame.kind)
-            elif due_at <= now and not throttle.held:
+            elif due_at <= now and not rate_limiter.held:
                 self._take_write(part, some, now)
             else:
                 part.waits, part.is_write, is_late = True, False, True
-                throttle.held.append((due_at, self._pending.add(part), some))
-                self.holding[throttle] = None
+                rate_limiter.held.append((due_at, self._pending.add(part), some))
+                self.holding[rate_limiter] = None
         if is_late or start < len(bodies):
-            bound = throttle.bound(frame.caller.tenant.title)
-            self._overview.note_reached(bound, now)
+            bound = rate_limiter.bound(frame.caller.tenant.title)
+            self._usage.note_reached(bound, now)
             if start < len(bodies):
                 self._refuse(frame.part(start, bodies[start:]), limit_cause(bound))
 
     def due_at(self, now: float) -> float | None:
         """Returns when the next waiting write or renewal is due."""
-        held = (throttle.held[0][0] for throttle in self.holding)
+        held = (rate_limiter.held[0][0] for rate_limiter in self.holding)
         return min(filter(None, (self.renewals.due_at(), self.fair_queue.due_at(now), *held)), default=None)
 
     @property
@@ -137,17 +137,17 @@ class Intake:
         return not (self.renewals.held.tickets or self.holding or self.fair_queue.waiting)
 
     def release_due(self, now: float) -> None:
-        for throttle in list(self.holding):
-            self._release(throttle, now, now)
+        for rate_limiter in list(self.holding):
+            self._release(rate_limiter, now, now)
 
-    def _release(self, throttle: Throttle, until: float, now: float) -> None:
-        while throttle.held and throttle.held[0][0] <= until:
-            _, ticket, bodies = throttle.held.popleft()
+    def _release(self, rate_limiter: RateLimiter, until: float, now: float) -> None:
+        while rate_limiter.held and rate_limiter.held[0][0] <= until:
+            _, ticket, bodies = rate_limiter.held.popleft()
             if (frame := self._pending.remove(ticket)) is not None:
                 frame.waits, frame.is_write = False, True
                 self._take_write(frame, bodies, now)
-        if not throttle.held:
-            self.holding.pop(throttle, None)
+        if not rate_limiter.held:
+            self.holding.pop(rate_limiter, None)
 
     # -- space and fairness ----------------------------------------------------------------------------
 

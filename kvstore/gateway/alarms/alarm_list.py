@@ -37,7 +37,7 @@ type Key = tuple[str, str]
 """The name and the subject of an alarm."""
 
 
-class View(NamedTuple):
+class ClusterHealth(NamedTuple):
     """What the gateway knows of its node and of the other members at one moment."""
 
     node: str
@@ -60,7 +60,7 @@ class View(NamedTuple):
     catching_up: Collection[str] = ()  # those of them whose snapshot advances
 
 
-def member_causes(view: View) -> Iterator[AlarmCause]:
+def member_causes(view: ClusterHealth) -> Iterator[AlarmCause]:
     """Yields what is wrong with this node, and between the members."""
     node, now = view.node, view.configuration
     # What keeps the log from a node also keeps announcements from it, so such a node blames nobody else.
@@ -99,7 +99,7 @@ def member_causes(view: View) -> Iterator[AlarmCause]:
         yield AlarmCause("clock_wrong", each, f"the clock of {each} differs from the others by more than 5 s")
 
 
-def _fence_cause(view: View) -> AlarmCause:
+def _fence_cause(view: ClusterHealth) -> AlarmCause:
     text = f"{view.node} serves nothing any more: {view.fenced}"
     if view.is_displaced:
         return AlarmCause("displaced", view.node, text)
@@ -108,7 +108,7 @@ def _fence_cause(view: View) -> AlarmCause:
     return AlarmCause("fenced", view.node, text)
 
 
-def _left_to_spares(view: View) -> set[str]:
+def _left_to_spares(view: ClusterHealth) -> set[str]:
     """Returns the silent voters whose place a spare is about to take, so that no operator is needed."""
     if view.leader_id is None:
         return set()
@@ -127,8 +127,8 @@ def _cannot_be_missed(configuration: Configuration, silent: Collection[str]) -> 
 
 
 @dataclass(slots=True)
-class _Lasting:
-    """Owned by Alarms."""
+class _PendingAlarm:
+    """Owned by AlarmList."""
 
     since: int
     text: str = ""
@@ -137,23 +137,23 @@ class _Lasting:
     is_alarm: bool = False
 
 
-class Alarms:
+class AlarmList:
     """Owned by the gateway. `unix_time` tells people when an alarm began; nothing is decided by it."""
 
     def __init__(self, unix_time: Callable[[], float]) -> None:
         self._unix_time = unix_time
-        self._judged_at = float("inf")  # no time has passed before the first check
-        self._causes: dict[Key, _Lasting] = {}
+        self._evaluated_at = float("inf")  # no time has passed before the first check
+        self._causes: dict[Key, _PendingAlarm] = {}
 
-    def judge(self, causes: Iterable[AlarmCause], now: float) -> None:
+    def evaluate(self, causes: Iterable[AlarmCause], now: float) -> None:
         """Takes in all causes of this moment. To be called each second."""
-        passed_seconds = min(max(0.0, now - self._judged_at), MAX_BETWEEN_SECONDS)
-        self._judged_at = now
+        passed_seconds = min(max(0.0, now - self._evaluated_at), MAX_BETWEEN_SECONDS)
+        self._evaluated_at = now
         found = {(name, subject): text for name, subject, text in causes}
         for key, text in found.items():
             cause = self._causes.get(key)
             if cause is None:
-                cause = self._causes[key] = _Lasting(int(self._unix_time()))
+                cause = self._causes[key] = _PendingAlarm(int(self._unix_time()))
             else:
                 cause.lasted_seconds = min(cause.lasted_seconds + passed_seconds, ALARMS[key[0]])
             cause.text, cause.gone_seconds = text, 0.0

@@ -37,7 +37,7 @@ def _has_shrunk(from_bytes: int, to_bytes: int) -> bool:
     return to_bytes <= from_bytes - max(MEBIBYTE, from_bytes // 10)
 
 
-class _Mark:
+class _Watermark:
     """One threshold of free memory."""
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class _Mark:
         self._floor_bytes: int | None = None  # with less free, what was deleted is not being used again
         self._floor_stored_bytes = 0  # the store's largest size since the floor was reached
 
-    def judge(self, free_bytes: int, wanted_bytes: int, stored_bytes: int) -> None:
+    def evaluate(self, free_bytes: int, wanted_bytes: int, stored_bytes: int) -> None:
         self._lower_floor(free_bytes, wanted_bytes, stored_bytes)
         if free_bytes >= wanted_bytes + (0 if self._stored_bytes is None else wanted_bytes // 8):
             self.is_passed, self._stored_bytes, self._floor_bytes = False, None, None
@@ -71,19 +71,19 @@ class _Mark:
             self._floor_stored_bytes = max(self._floor_stored_bytes, stored_bytes)
 
 
-class MemoryJudge:
+class MemoryWatermarks:
     """Owned by the gateway."""
 
     def __init__(self) -> None:
-        self._low, self._full = _Mark(), _Mark()
+        self._low, self._full = _Watermark(), _Watermark()
 
-    def judge(
+    def evaluate(
         self, own_bytes: int, free_bytes: int, stored_bytes: int, others_bytes: int = 0
     ) -> MemoryNotice:
         """`stored_bytes` is the size of keys, values and history. `others_bytes` is what other programs use
         of the same limit."""
-        self._full.judge(free_bytes, reserve_of(own_bytes + free_bytes), stored_bytes)
-        self._low.judge(free_bytes, warning_of(own_bytes + free_bytes), stored_bytes)
+        self._full.evaluate(free_bytes, reserve_of(own_bytes + free_bytes), stored_bytes)
+        self._low.evaluate(free_bytes, warning_of(own_bytes + free_bytes), stored_bytes)
         if self._full.is_passed and others_bytes > own_bytes - min(BARE_BYTES, own_bytes // 2):
             return MemoryNotice(is_low=False, is_full=True)
         return MemoryNotice(self._low.is_passed or self._full.is_passed, self._full.is_passed)

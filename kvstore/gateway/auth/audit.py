@@ -29,7 +29,7 @@ _ADDRESS: Final = re.compile(r"[\w.:/%\[\]-]+")
 _TINY_BYTES: Final = 64  # results of this size are searched faster than they are stepped over
 
 
-def origin(address: str) -> str:
+def address_suffix(address: str) -> str:
     """Returns the end of a line about a client at this address, if that is known."""
     if not address:
         return ""
@@ -80,7 +80,9 @@ class Audit:
         begun = self._begun.pop(ticket, None)
         if begun is not None:
             outcome = "unknown" if result is None else CODE_NAMES[split_results(result, 1)[0][0]]
-            log.info("event=operated who=%r request=%r outcome=%s%s", *begun[:2], outcome, origin(begun[2]))
+            log.info(
+                "event=operated who=%r request=%r outcome=%s%s", *begun[:2], outcome, address_suffix(begun[2])
+            )
 
     def note(self, index: int, number: int, command: list[Any], result: bytes, address: str = "") -> None:
         """Logs the command of an operator or administrator in the entry at `index`: [op, argument, …].
@@ -95,19 +97,23 @@ class Audit:
         if operation != CHANGE_USER:
             request = f"{WRITES[operation].name}({', '.join(map(repr, arguments))})"
             log.info(
-                "event=operated who=%r index=%d request=%s outcome=ok%s", who, index, request, origin(address)
+                "event=operated who=%r index=%d request=%s outcome=ok%s",
+                who,
+                index,
+                request,
+                address_suffix(address),
             )
         elif about[-1]:
             what = " ".join(f"{name}={value!r}" for name, value in change_fields(arguments).items())
-            log.info("event=user_changed who=%r index=%d %s%s", who, index, what, origin(address))
+            log.info("event=user_changed who=%r index=%d %s%s", who, index, what, address_suffix(address))
 
-    def look_at(self, results: bytes, count: int, caller: Caller, now: float) -> None:
+    def note_refusals(self, results: bytes, count: int, caller: Caller, now: float) -> None:
         """Writes the first refusal among the results of a client. Its text names the user."""
         if texts := _refusals(results, count):
             self.denied_count += len(texts)
             who = caller.user if caller.is_acting else self.name_of(caller.key_number)
             line = "event=refused count=%d reason=%r who=%r%s"
-            self._refusals.write(now, line, len(texts), texts[0], who, origin(caller.address))
+            self._refusals.write(now, line, len(texts), texts[0], who, address_suffix(caller.address))
 
 
 def _refusals(results: bytes, count: int) -> list[str]:

@@ -33,9 +33,9 @@ class IgnoredUsers:
     def follow(self, needs_keys: bool, now: float) -> None:
         """Takes whether the rights of the users count only at a node with keys."""
         self._since = min(self._since, now) if needs_keys and self._is_exposed else inf
-        self.tend(now)
+        self.tick(now)
 
-    def tend(self, now: float) -> None:
+    def tick(self, now: float) -> None:
         were_ignored, self.are_ignored = self.are_ignored, now - self._since >= SETTLE_SECONDS
         if self.are_ignored and not were_ignored:
             log.warning(

@@ -15,7 +15,7 @@ from actors.outflow import Outflow
 from kvstore.base.codes import TAG_BYTES, USER_TAG
 from kvstore.protocol.clients import ClientLoad, Program
 from kvstore.protocol.limits import NO_USER, Bound
-lazy from kvstore.gateway.admission.rate_limiter import Throttle
+lazy from kvstore.gateway.admission.rate_limiter import RateLimiter
 lazy from kvstore.gateway.auth.allowed_public_keys import KnownKeys
 
 KEY_NUMBER_BYTES: Final = TAG_BYTES - len(USER_TAG)
@@ -37,10 +37,10 @@ class Tenant:
         "number",
         "period",
         "queue",
+        "rate_limiter",
         "recent",
         "renewals",
         "request_work",
-        "throttle",
         "title",
         "unread_bytes",
         "waiting_bytes",
@@ -52,7 +52,7 @@ class Tenant:
         self.title = title  # what messages call it
         self.waiting_requests = self.waiting_bytes = 0  # of PendingFrames
         self.unread_bytes = 0  # of UnreadReplies
-        self.throttle: Throttle | None = None  # None: no operator has limited its rates
+        self.rate_limiter: RateLimiter | None = None  # None: no operator has limited its rates
         # Of FairQueue, which counts in work:
         self.in_flight = 0  # proposed and not answered
         self.queue: deque[tuple[int, list[bytes]]] | None = None  # tickets and bodies; None: nothing waits
@@ -194,7 +194,7 @@ class Callers:
 
     # -- rates -----------------------------------------------------------------------------------------
 
-    def tend(self, now: float) -> bool:
+    def tick(self, now: float) -> bool:
         """Ends the period if it is over, and returns whether it was."""
         if now - self._began_at < PERIOD_SECONDS:
             return False

@@ -61,7 +61,7 @@ class _Relayed:
         self.taken = self.returned = 0
 
 
-class Connections:
+class ClientConnections:
     """Owned by the gateway."""
 
     def __init__(self, host: Actor, transport: ServerTransport, process: Process, *, has_keys: bool) -> None:

@@ -19,7 +19,13 @@ from actors.envelopes import has_envelope
 from actors.reserve import has_room
 from kvstore import protocol
 from kvstore.gateway.clients.callers import KEY_NUMBER_BYTES, Callers
-from kvstore.gateway.clients.connections import NUMBER_BYTES, Connections, Forwarded, OpenChannels, Returned
+from kvstore.gateway.clients.connections import (
+    NUMBER_BYTES,
+    ClientConnections,
+    Forwarded,
+    OpenChannels,
+    Returned,
+)
 from kvstore.gateway.pending_requests import MAX_BYTES
 from kvstore.protocol import channels
 
@@ -34,7 +40,7 @@ class WatchFrames:
     frames: list[tuple[bytes, int, bytes]]
 
 
-class _Channel:
+class _RelayChannel:
     """From a client of this node to another node."""
 
     __slots__ = ("connection", "id", "node", "number", "owner", "returned", "sent", "under_way")
@@ -55,7 +61,7 @@ class Relay:
     def __init__(
         self,
         host: Actor,
-        connections: Connections,
+        connections: ClientConnections,
         callers: Callers,
         *,
         incarnation: int,
@@ -78,8 +84,8 @@ class Relay:
         self._count_refused = count_refused
         self._numbers = count(incarnation // 2)
         # By connection and node. One that has ended stays, so that its later frames are dropped.
-        self._channels: dict[tuple[bytes, str], _Channel] = {}
-        self._open: dict[int, _Channel] = {}  # by number
+        self._channels: dict[tuple[bytes, str], _RelayChannel] = {}
+        self._open: dict[int, _RelayChannel] = {}  # by number
         self._told: set[str] = set()  # the nodes that had channels when they were last told
         self._under_way_bytes = 0
         self._bytes_of: Counter[int] = Counter()  # the same, by owner
@@ -114,7 +120,7 @@ class Relay:
         for channel in [each for each in self._open.values() if each.node == node]:
             self._end(channel)
 
-    def tend(self) -> None:
+    def tick(self) -> None:
         """Ends the channels that have lost one of their ends, and tells each node which ones are left."""
         for place, channel in list(self._channels.items()):
             if not self._callers.is_open(channel.connection):
@@ -128,7 +134,7 @@ class Relay:
         for node in filter(self._relays_to, numbers):
             self._host.send(Address(node, self._host.name), OpenChannels(bytes(numbers[node])))
 
-    def _begin(self, connection: bytes, channel_id: int, node: str) -> _Channel | None:
+    def _begin(self, connection: bytes, channel_id: int, node: str) -> _RelayChannel | None:
         if (former := self._channels.pop((connection, node), None)) is not None:
             self._forget(former)
         is_passable = self.reaches(node)
@@ -137,13 +143,13 @@ class Relay:
             if not self._knows(node):
                 return None  # made-up names must not fill the table
         caller = self._callers.get(connection) or self._callers.meet(connection)
-        channel = _Channel(connection, channel_id, node, next(self._numbers), caller.tenant.number)
+        channel = _RelayChannel(connection, channel_id, node, next(self._numbers), caller.tenant.number)
         self._channels[connection, node] = channel
         if is_passable:
             self._open[channel.number] = channel
         return channel
 
-    def _forward(self, channel: _Channel, frame: bytes) -> None:
+    def _forward(self, channel: _RelayChannel, frame: bytes) -> None:
         size_bytes = len(frame) + _FRAME_OVERHEAD_BYTES
         total_bytes = self._under_way_bytes + size_bytes
         if frame and not has_room(self._bytes_of[channel.owner] + size_bytes, total_bytes, MAX_BYTES):
@@ -163,7 +169,7 @@ class Relay:
         if not frame:
             self._forget(channel)
 
-    def _refuse_for_room(self, channel: _Channel, frame: bytes) -> None:
+    def _refuse_for_room(self, channel: _RelayChannel, frame: bytes) -> None:
         try:
             request = protocol.decode_request(frame)
         except protocol.MalformedFrame:
@@ -193,7 +199,7 @@ class Relay:
         send = self._on_own_reply if has_envelope(connection) else self._connections.send
         send(connection, payload)
 
-    def _confirm(self, channel: _Channel, taken: int) -> None:
+    def _confirm(self, channel: _RelayChannel, taken: int) -> None:
         while len(channel.under_way) > max(0, channel.sent - taken):
             size_bytes = channel.under_way.popleft()
             self._under_way_bytes -= size_bytes
@@ -201,12 +207,12 @@ class Relay:
         if not self._bytes_of[channel.owner]:
             del self._bytes_of[channel.owner]
 
-    def _end(self, channel: _Channel) -> None:
+    def _end(self, channel: _RelayChannel) -> None:
         if channel.number in self._open:
             self._forget(channel)
             self._reply(channel.connection, channels.reply_head(channel.id))
 
-    def _forget(self, channel: _Channel) -> None:
+    def _forget(self, channel: _RelayChannel) -> None:
         if self._open.pop(channel.number, None) is not None:
             self._confirm(channel, channel.sent)
             self._told.add(channel.node)

@@ -58,7 +58,7 @@ class ClusterVersion:
         if message.is_question:
             self._tell([node], KnownVersion(CLUSTER_VERSION, False))
 
-    def tend(self, nodes: Set[str]) -> None:
+    def tick(self, nodes: Set[str]) -> None:
         """Repeats lost questions. `nodes` are those that this node is connected to, or tries to be."""
         self.known = {node: version for node, version in self.known.items() if node in nodes}
         if unknown := sorted(nodes - self.known.keys()):

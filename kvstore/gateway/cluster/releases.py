@@ -24,7 +24,7 @@ class ClusterTooOld(AssentError):
     """The cluster has no majority without members that this node refuses."""
 
 
-class Releases:
+class ReleaseCheck:
     """Owned by the gateway."""
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class Releases:
             self.too_old[member] = f"{member} runs {release}, and members need 2.0 or later"
             log.error("event=member_too_old reason=%r remedy=%r", self.too_old[member], _REMEDY)
 
-    def judge(self, configuration: Configuration) -> None:
+    def evaluate(self, configuration: Configuration) -> None:
         """Raises ClusterTooOld. A minority is only ignored, so that one stray node cannot end all others."""
         for node in self.too_old.keys() - configuration.members:
             self.forget(node)

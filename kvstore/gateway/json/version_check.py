@@ -9,7 +9,7 @@ from typing import Final
 
 from kvstore import protocol
 from kvstore.base.codes import UPGRADE_NEEDED
-from kvstore.gateway.pending_requests import Look, PendingFrame
+from kvstore.gateway.pending_requests import InternalRead, PendingFrame
 from kvstore.gateway.refusals import CAUSES, Cause
 from kvstore.gateway.replies.sender import Replies
 from kvstore.protocol.recipes import WORKERS_VERSION
@@ -22,7 +22,7 @@ _TOO_OLD: Final = (
 
 
 @dataclass(slots=True)
-class VersionCheck(Look):
+class VersionCheck(InternalRead):
     """A linearizable read. Only after it is the node's version that of the cluster."""
 
     replies: Replies

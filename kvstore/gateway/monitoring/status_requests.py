@@ -8,7 +8,7 @@ import msgpack
 from actors import Actor
 from kvstore import protocol
 from kvstore.gateway.monitoring.metrics import series_of_status
-from kvstore.gateway.monitoring.usage_report import HIDDEN_ALARMS, Overview, without_names
+from kvstore.gateway.monitoring.usage_report import HIDDEN_ALARMS, UsageReport, without_names
 from kvstore.gateway.pending_requests import PendingFrame, PendingFrames
 from kvstore.gateway.refusals import CAUSES
 from kvstore.gateway.replies.sender import Replies
@@ -23,7 +23,7 @@ class StatusRequests:
         host: Actor,
         pending: PendingFrames,
         replies: Replies,
-        overview: Overview,
+        usage: UsageReport,
         fields: Callable[[], dict[str, object]],
         measured: Callable[[], dict[str, Any]],
         answer: Callable[[int, int, int, bytes], None],
@@ -32,7 +32,7 @@ class StatusRequests:
         self._host = host
         self._pending = pending
         self._replies = replies
-        self._overview = overview
+        self._usage = usage
         self._fields = fields
         self._measured = measured
         self._answer = answer
@@ -69,7 +69,7 @@ class StatusRequests:
         )
         for ticket in (message.ticket, *self._same.pop(message.ticket, ())):
             frame = self._pending.get(ticket)
-            if has_names and frame is not None and not self._overview.sees_names(frame.caller):
+            if has_names and frame is not None and not self._usage.sees_names(frame.caller):
                 nameless = without_names(told, frame.caller.user)
                 self._answer(ticket, 0, 1, msgpack.packb((protocol.OK, nameless)))
             else:

@@ -45,7 +45,7 @@ DONE: Final[bytes] = msgpack.packb((OK,))
 _FIGURES: Final = 8  # the numbers in a row: connections, five counters, waiting requests and watches
 
 
-class Overview:
+class UsageReport:
     """Reports the load of clients and users, and the limits that are nearly reached. One per gateway."""
 
     def __init__(

@@ -6,12 +6,12 @@ from typing import Final
 
 from actors import Actor
 from kvstore import protocol
-from kvstore.gateway.clients.connections import Connections
+from kvstore.gateway.clients.connections import ClientConnections
 from kvstore.gateway.json.answers import Continuations, JsonAnswers
 from kvstore.gateway.json.operations import JsonRequest, JsonWrites
 from kvstore.gateway.monitoring.metrics import RequestMeter
-from kvstore.gateway.monitoring.usage_report import Overview
-from kvstore.gateway.pending_requests import Look, PendingFrame
+from kvstore.gateway.monitoring.usage_report import UsageReport
+from kvstore.gateway.pending_requests import InternalRead, PendingFrame
 from kvstore.gateway.refusals import NO_MEMORY, UNCONFIRMED, UNREAD, Cause, limit_cause
 from kvstore.gateway.replies.send_queues import ALWAYS_BYTES
 from kvstore.gateway.replies.unread_replies import LARGE_REPLY_BYTES, UnreadReplies
@@ -33,8 +33,8 @@ class Replies:
     def __init__(
         self,
         host: Actor,
-        connections: Connections,
-        overview: Overview,
+        connections: ClientConnections,
+        usage: UsageReport,
         meter: RequestMeter,
         counters: Counter[str],
         leader: Callable[[], tuple[str | None, str | None]],
@@ -45,12 +45,12 @@ class Replies:
         self._send = connections.send
         self.is_open = connections.is_open  # also knows relayed connections
         self._queues = connections.queues
-        self._overview = overview
+        self._usage = usage
         self._meter = meter
         self._counters = counters
         self._leader = leader
         self.unread = UnreadReplies(connections.is_open)
-        self.json = JsonAnswers(host, overview, self._queues, self.unread, meter, counters, json_requests)
+        self.json = JsonAnswers(host, usage, self._queues, self.unread, meter, counters, json_requests)
 
     def answer(self, frame: PendingFrame, offset: int, size: int, results: bytes) -> None:
         """Sends the results of `size` requests of a frame, from the one at `offset` on."""
@@ -61,7 +61,9 @@ class Replies:
         if type(request) is JsonWrites:
             self.json.answer_writes(frame, request[first : first + size], results)
             return
-        if type(request) is not protocol.Request and isinstance(request, Look):  # the first test is quicker
+        if type(request) is not protocol.Request and isinstance(
+            request, InternalRead
+        ):  # the first test is quicker
             request.on_result(results)
             return
         if find_bad_request(results, 0, SEARCHED_BYTES if size > 1 else 3) and frame.kind in OF_STORE:
@@ -78,8 +80,8 @@ class Replies:
         self._meter.answered[frame.kind] += size
         self._meter.sent_bytes += len(reply)
         caller.sent_bytes += len(reply)
-        if caller.tenant.throttle is not None and frame.kind in OF_STORE:
-            caller.tenant.throttle.note_answer(len(results), self._host.now())
+        if caller.tenant.rate_limiter is not None and frame.kind in OF_STORE:
+            caller.tenant.rate_limiter.note_answer(len(results), self._host.now())
 
     def answer_at_once(self, frame: PendingFrame, code: int, text: str) -> None:
         """Answers the only request of a frame with an error."""
@@ -90,7 +92,7 @@ class Replies:
 
     def refuse(self, frame: PendingFrame, cause: Cause) -> None:
         """Refuses the requests of a frame that are not answered yet: the last `remaining` ones."""
-        if isinstance(frame.request, Look):
+        if isinstance(frame.request, InternalRead):
             frame.request.on_refusal(cause)
             return
         if cause.code == protocol.OVERLOADED:
@@ -136,7 +138,7 @@ class Replies:
         if unread.admit(frame.caller, first + count - 1, size_bytes, now, frame.connection):
             return True
         if not unread.is_behind(frame.caller.connection, size_bytes):
-            bound = self._overview.reached("unread_bytes", unread.total_bytes, unread.max_total_bytes, now)
+            bound = self._usage.reached("unread_bytes", unread.total_bytes, unread.max_total_bytes, now)
             text = limit_cause(bound).text
         self._refuse_unread(frame, first, count, text)
         return False

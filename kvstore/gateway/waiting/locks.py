@@ -15,23 +15,23 @@ from kvstore import protocol
 from kvstore.base.codes import LIMIT_TEXT, PLACE, TURN
 from kvstore.gateway.dependencies import Applier
 from kvstore.gateway.json.operations import TIMEOUT_SECONDS
-from kvstore.gateway.pending_requests import Look, PendingFrame
+from kvstore.gateway.pending_requests import InternalRead, PendingFrame
 from kvstore.gateway.refusals import Cause
 from kvstore.gateway.replies.sender import Replies
-from kvstore.gateway.waiting.long_polling import Waiter, WaitingRoom
+from kvstore.gateway.waiting.long_polling import LongPoll, LongPolls
 from kvstore.protocol.command_decoding import decode_read
 from kvstore.protocol.fields import KIND
 from kvstore.protocol.locks import MAX_WAIT_MS, UNCLAIMED, WAITING, key_of, line_of
 from kvstore.protocol.users import user_tag_and_body
 
-MAX_TURNS: Final = 20_000
+MAX_LOCK_WAITERS: Final = 20_000
 _WAITS: Final = WAITING, UNCLAIMED
-MAX_LOOKS: Final = 256  # under way; the applier would refuse a larger crowd that needs the store read
+MAX_READS: Final = 256  # under way; the applier would refuse a larger crowd that needs the store read
 
 
 @dataclass(slots=True, eq=False)
-class _Contender(Waiter, Look):
-    turns: Turns
+class _LockWaiter(LongPoll, InternalRead):
+    lock_waiters: LockWaiters
     body: bytes
     name: bytes
     token: int
@@ -39,15 +39,15 @@ class _Contender(Waiter, Look):
     sources: tuple[bytes, ...] = ()
 
     def on_result(self, result: bytes) -> None:
-        self.turns._on_result(self, result)
+        self.lock_waiters._on_result(self, result)
 
     def on_refusal(self, cause: Cause) -> None:
-        if self in self.turns._waiters:
-            self.turns._refuse(self, cause)
+        if self in self.lock_waiters._waiters:
+            self.lock_waiters._refuse(self, cause)
 
 
 @dataclass(slots=True)
-class _Glance(Look):
+class _SingleRead(InternalRead):
     """The only look of a request that has no room to wait, but may be the first of its line."""
 
     replies: Replies
@@ -65,10 +65,10 @@ class _Glance(Look):
         self.replies.refuse(self.frame, cause)
 
 
-class Turns(WaitingRoom[_Contender]):
+class LockWaiters(LongPolls[_LockWaiter]):
     """Serves frames of kind WAIT, and the waits of `lock` and `take` in JSON."""
 
-    most_waiters, most_reading = MAX_TURNS, MAX_LOOKS
+    most_waiters, most_reading = MAX_LOCK_WAITERS, MAX_READS
     too_many = Cause(protocol.OVERLOADED, f"{LIMIT_TEXT}too many contenders wait at this node")
 
     def __init__(
@@ -106,9 +106,11 @@ class Turns(WaitingRoom[_Contender]):
             sources = () if folder else (name + b"/jobs", name + b"/jobs-later")
             name, folder = line_of(name, folder), 0
         key = key_of(name, folder, lease)
-        waiter = _Contender(frame, key, self, body, name, token, kind, sources)
+        waiter = _LockWaiter(frame, key, self, body, name, token, kind, sources)
         if (cause := self._admit(waiter, min(wait_ms, MAX_WAIT_MS) / 1000, now)) is not None:
-            self._look(frame, body, protocol.READ, _Glance(self._replies, frame, cause, wait_ms > 0), now)
+            self._begin_read(
+                frame, body, protocol.READ, _SingleRead(self._replies, frame, cause, wait_ms > 0), now
+            )
             return
         self._lines.add(waiter)
         if self._lined_up or len(self._reading) >= self.most_reading:
@@ -117,11 +119,11 @@ class Turns(WaitingRoom[_Contender]):
             self._take_turn(waiter, now)
         self.plan()
 
-    def tend(self, cause: Cause | None, *, is_leader: bool = False) -> None:
+    def tick(self, cause: Cause | None, *, is_leader: bool = False) -> None:
         self._lines.sweep()
-        super().tend(cause, is_leader=is_leader)
+        super().tick(cause, is_leader=is_leader)
 
-    def _on_result(self, waiter: _Contender, result: bytes) -> None:
+    def _on_result(self, waiter: _LockWaiter, result: bytes) -> None:
         if waiter not in self._waiters:
             return
         if result[1] == protocol.OK:  # the code follows the array's head
@@ -140,22 +142,24 @@ class Turns(WaitingRoom[_Contender]):
         self._end(waiter)
         self._replies.answer(waiter.frame, 0, 1, result)
 
-    def _woken(self) -> dict[_Contender, None]:
+    def _woken(self) -> dict[_LockWaiter, None]:
         return self._lines.woken
 
     def _wake_all(self) -> None:
         self._lines.wake_all()
 
-    def _read_again(self, waiter: _Contender, now: float) -> None:
-        self._look(waiter.frame, waiter.body, waiter.kind, waiter, now)
+    def _read_again(self, waiter: _LockWaiter, now: float) -> None:
+        self._begin_read(waiter.frame, waiter.body, waiter.kind, waiter, now)
 
-    def _look(self, asked: PendingFrame, body: bytes, kind: int, look: Look, now: float) -> None:
+    def _begin_read(
+        self, asked: PendingFrame, body: bytes, kind: int, look: InternalRead, now: float
+    ) -> None:
         end = now + TIMEOUT_SECONDS
         frame = PendingFrame(asked.connection, 0, 1, 1, len(body), end, False, kind, now, asked.caller, look)
         self._read(frame, [body], now)
 
-    def _expire(self, waiter: _Contender) -> None:
+    def _expire(self, waiter: _LockWaiter) -> None:
         self._wake(waiter)
 
-    def _forget(self, waiter: _Contender) -> None:
+    def _forget(self, waiter: _LockWaiter) -> None:
         self._lines.remove(waiter)

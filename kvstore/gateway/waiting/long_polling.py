@@ -34,7 +34,7 @@ class WaitersWoken:
 
 
 @dataclass(slots=True, eq=False)
-class Waiter:
+class LongPoll:
     frame: PendingFrame  # as the client has sent it
     key: bytes
     tenant: Tenant = field(init=False)
@@ -47,7 +47,7 @@ class Waiter:
         return 1 + len(self.key) // KEY_BYTES
 
 
-class WaitingRoom[Waiting: Waiter](ABC):
+class LongPolls[Waiting: LongPoll](ABC):
     """Owned by the gateway, which calls `work` from `due_at` on."""
 
     most_waiters: ClassVar[int]  # with a reserve beyond it
@@ -132,7 +132,7 @@ class WaitingRoom[Waiting: Waiter](ABC):
             self._wake_all()
             self.plan()
 
-    def tend(self, cause: Cause | None, *, is_leader: bool = False) -> None:
+    def tick(self, cause: Cause | None, *, is_leader: bool = False) -> None:
         """Forgets askers that have gone. Refuses all others if there is a cause, or the node is cut off."""
         # On a leader, the flag may predate the election.
         if cause is None and not is_leader and self._applier.wait_list.may_miss_changes:
@@ -218,7 +218,7 @@ class WaitingRoom[Waiting: Waiter](ABC):
         self.plan()
 
 
-def _leave[Name, Waiting: Waiter](
+def _leave[Name, Waiting: LongPoll](
     groups: dict[Name, dict[Waiting, None]], name: Name, waiter: Waiting
 ) -> None:
     if (group := groups.get(name)) is not None:

@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from typing import Final
 
 from kvstore.base.codes import MAX_INTEGER
-from kvstore.node.source_watch import Source
+from kvstore.node.source_watch import RestoreSource
 from kvstore.seeds.neighbours import FRESH_SECONDS, MAX_NEIGHBOURS
 from kvstore.seeds.sources import SourceEnd
 
@@ -18,7 +18,7 @@ log = logging.getLogger("assent.seeds")
 READ_SECONDS: Final = 15.0  # for which a founding waits for a reading
 AGAIN_SECONDS: Final = 5.0
 
-ReadSource = Callable[[], Future[Source]]
+ReadSource = Callable[[], Future[RestoreSource]]
 """Begins to read the names and heads of the source."""
 
 
@@ -28,7 +28,7 @@ class FounderSources:
     def __init__(self, name: str, address: str, read: ReadSource) -> None:
         self._address, self._read = address, read
         self._own = SourceEnd(name, is_reading=True)  # a reading that fails does not undo an earlier one
-        self._reading: Future[Source] | None = None
+        self._reading: Future[RestoreSource] | None = None
         self.is_awaited = False  # the founding waits for the present reading
         self._began_at: float | None = None
         self._warned = ""
@@ -60,7 +60,7 @@ class FounderSources:
         """Makes the founding wait for a new reading. A restore may meet another source than the last one."""
         self._reading, self._began_at, self.is_awaited = self._read(), now, True
 
-    def _take(self, source: Source) -> None:
+    def _take(self, source: RestoreSource) -> None:
         if source.end is None and source.kind != "empty":
             self._warn(source.why or "its head does not tell what it has, as with a packed file")
             return

@@ -5,7 +5,7 @@ from concurrent.futures import Future
 from random import Random
 from typing import Final, NamedTuple
 
-from kvstore.gateway.alarms.alarm_list import Alarms
+from kvstore.gateway.alarms.alarm_list import AlarmList
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.node_without_cluster import WaitingActor
 from kvstore.node.seeded.directory import SeededDirectory, copies_aside
@@ -23,7 +23,7 @@ SuccessorOf = Callable[[int, bool], str]
 nothing. Returns at once, unless the second argument says that the node is about to serve."""
 
 
-class Surroundings(NamedTuple):
+class SeedEnvironment(NamedTuple):
     """What the simulator replaces."""
 
     look_up: LookUp
@@ -35,14 +35,14 @@ class Surroundings(NamedTuple):
     is_first_start: bool = False  # as in View
 
 
-class Phase(WaitingActor):
+class WaitingPhase(WaitingActor):
     """Owned by the system that waits, which it stops when the phase is over."""
 
     def __init__(
         self,
         settings: NodeSettings,
         directory: SeededDirectory,
-        world: Surroundings,
+        world: SeedEnvironment,
         about: dict[str, object],
     ) -> None:
         super().__init__(settings, about)
@@ -50,7 +50,7 @@ class Phase(WaitingActor):
         self._home = directory
         self._world = world
         self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)
-        self._alarms = Alarms(world.unix_time)
+        self._alarms = AlarmList(world.unix_time)
         self._reason = ""  # why the node waits
         self._tell_at = 0.0  # when the log repeats the reason
 

@@ -12,11 +12,11 @@ from contextlib import closing
 from functools import partial
 
 from kvstore.node.config.settings import NodeSettings
-from kvstore.node.seeded.phase import Surroundings
+from kvstore.node.seeded.phase import SeedEnvironment
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.seeded.seed_addresses import SeedAddresses
 from kvstore.node.seeded.successor_watch import SuccessorWatch
-from kvstore.node.source_watch import Source
+from kvstore.node.source_watch import RestoreSource
 from kvstore.process.child_python import FIRST_START_VARIABLE
 from raft.disk.data_directory import DataDirectory
 from raft.disk.file_system import FailStop, Files, OsFiles
@@ -46,7 +46,7 @@ def run_seeded(settings: NodeSettings, run_phase: RunPhase, is_stopping: Callabl
 
         successor_of = SuccessorWatch(settings).successor_of
         read = partial(_begin_reading, settings)
-        world = Surroundings(look_up, restorer.begin, random.SystemRandom(), time.time, successor_of, read)
+        world = SeedEnvironment(look_up, restorer.begin, random.SystemRandom(), time.time, successor_of, read)
         world = world._replace(is_first_start=FIRST_START_VARIABLE in os.environ)
         loop: RunLoop = RunLoop(settings, OsFiles(), world)
         with closing(loop):
@@ -70,15 +70,15 @@ def _run_once(settings: NodeSettings, loop: RunLoop, run_phase: RunPhase) -> Non
         loop.end()
 
 
-def _begin_reading(settings: NodeSettings) -> Future[Source]:
-    result = Future[Source]()
+def _begin_reading(settings: NodeSettings) -> Future[RestoreSource]:
+    result = Future[RestoreSource]()
 
     def read() -> None:
 
         try:
             result.set_result(read_source(settings.restore_from, settings.encryption_key))
         except Exception as error:  # whatever a storage sends, it only makes this source unknown
-            result.set_result(Source("unreadable", repr(error)))
+            result.set_result(RestoreSource("unreadable", repr(error)))
 
     threading.Thread(target=read, name="source", daemon=True).start()
     return result

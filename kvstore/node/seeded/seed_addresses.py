@@ -9,7 +9,7 @@ from typing import Final
 
 import psutil
 
-from actors.host_lookup import LOOPBACK, NamedEndpoint, Names, is_loopback, is_own_address
+from actors.host_lookup import LOOPBACK, NamedEndpoint, ThreadedResolver, is_loopback, is_own_address
 from kvstore.node.config.settings import NodeSettings
 from kvstore.protocol.endpoints import parse_endpoint
 
@@ -25,7 +25,7 @@ class SeedAddresses:
     def __init__(self, settings: NodeSettings) -> None:
         self._settings = settings
         self._seeds = {seed: NamedEndpoint(seed) for seed in settings.seeds}
-        self._names = Names()
+        self._names = ThreadedResolver()
         self._found: dict[str, tuple[str, ...]] = {}  # the last good answer for each host that was answered
         self._asked_at = -SETTLED_SECONDS
         self._own = "", False  # the address that this node tells, and whether a seed has led to it

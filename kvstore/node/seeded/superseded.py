@@ -11,7 +11,7 @@ from typing import NamedTuple
 from actors import Address
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.seeded.directory import SeededDirectory
-from kvstore.node.seeded.phase import WARN_AGAIN_SECONDS, Phase, Surroundings
+from kvstore.node.seeded.phase import WARN_AGAIN_SECONDS, SeedEnvironment, WaitingPhase
 from kvstore.node.seeded.successor_mark import way_back
 from kvstore.protocol.admin import ALREADY_INITIALISED, Initialise, encode_change_refused
 from kvstore.protocol.remedies import AlarmCause
@@ -28,14 +28,14 @@ class Replaced(NamedTuple):
     is_marked: bool  # otherwise only the archive says so
 
 
-class Superseded(Phase):
+class Superseded(WaitingPhase):
     """Owned by the system that waits, which it stops when the data or the source's word changes."""
 
     def __init__(
         self,
         settings: NodeSettings,
         directory: SeededDirectory,
-        world: Surroundings,
+        world: SeedEnvironment,
         about: dict[str, object],
         replaced: Replaced,
     ) -> None:
@@ -64,7 +64,7 @@ class Superseded(Phase):
         if now >= self._tell_at:
             self._tell_at = now + WARN_AGAIN_SECONDS
             log.warning("event=waiting reason=%r", self._reason)
-        self._alarms.judge([AlarmCause("node_waits", self.node, self._reason)], now)
+        self._alarms.evaluate([AlarmCause("node_waits", self.node, self._reason)], now)
         self._neighbours.call(self._own, now, is_searching=False)
         self.set_deadline(now + TICK_SECONDS)
 

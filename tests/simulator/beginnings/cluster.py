@@ -103,7 +103,7 @@ class ListedCluster(Cluster):
         ):
             directory = find_own_cluster.open_directory(settings, lambda: False)
         self._cluster_ids[node.name] = directory.founding.cluster_id
-        origin = find_own_cluster.origin_of(directory, settings)
+        origin = find_own_cluster.bootstrap_of(directory, settings)
         origin = replace(origin, hosts=hosts, rejoin=partial(self._rejoins.__setitem__, node.name))
         self._serve(node, settings, directory, origin)
 

@@ -7,10 +7,10 @@ from random import Random
 from actors import System
 from actors.transport import PEER_PORT
 from kvstore.node.config.settings import NodeSettings
-from kvstore.node.find_own_cluster import origin_of
+from kvstore.node.find_own_cluster import bootstrap_of
 from kvstore.node.message_tags import make_codec
 from kvstore.node.node import LIMITS
-from kvstore.node.seeded.phase import Surroundings
+from kvstore.node.seeded.phase import SeedEnvironment
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.wiring import build_system
 from raft.disk.data_directory import DataDirectory
@@ -55,7 +55,7 @@ class Machine:
         self.process += 1
         self._clock = NodeClock(schedule, self.rng.uniform(0, 1000), 1 + self.rng.uniform(-0.02, 0.02))
         self._unix_time = lambda: DATE + world.days * 86_400 + schedule.now
-        around = Surroundings(
+        around = SeedEnvironment(
             lambda _: world.look_up(self), lambda *what: world.restore(self, *what), self.rng, self._unix_time
         )
         self._loop = RunLoop(self.settings, self.disk, around)
@@ -101,7 +101,7 @@ class Machine:
         self.wake()
 
     def _serving(self, directory: DataDirectory, transport) -> System:
-        found = origin_of(directory, self.settings)
+        found = bootstrap_of(directory, self.settings)
         seeding = self._loop.seeding()
         return build_system(
             self.settings,
@@ -110,7 +110,7 @@ class Machine:
             clock=self._clock,
             rng=(rng := Random(self.rng.getrandbits(64))),
             platform=simulated_platform(rng),
-            origin=replace(found, seeding=seeding, rejoin=self._loop.rejoin),
+            bootstrap=replace(found, seeding=seeding, rejoin=self._loop.rejoin),
             fence=directory.fence(),
             unix_time=self._unix_time,
         )

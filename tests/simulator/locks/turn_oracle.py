@@ -24,7 +24,7 @@ class TurnOracle:
     def look(self) -> None:
         for node in self._cluster.living():
             if node.serves and is_idle(node, self._cluster.schedule.now):
-                for waiter in node.gateway._turns._waiters:
+                for waiter in node.gateway._lock_waiters._waiters:
                     self._look_at(node, waiter)
         self._cluster.schedule.after(LOOK_SECONDS, self.look)
 

@@ -31,7 +31,7 @@ class NodeOracle:
                         lease
                     ):
                         raise Violation(f"{node.name} has kept the lease {lease} of a put without its key")
-                for waiter in node.gateway._turns._waiters:
+                for waiter in node.gateway._lock_waiters._waiters:
                     self._look_at(node, waiter)
         self._cluster.schedule.after(LOOK_SECONDS, self.look)
 

@@ -11,9 +11,9 @@ from random import Random
 
 from actors.memory_transport import MemoryFrame
 from kvstore.node.config.settings import NodeSettings
-from kvstore.node.find_own_cluster import origin_of
+from kvstore.node.find_own_cluster import bootstrap_of
 from kvstore.node.message_tags import make_codec
-from kvstore.node.seeded.phase import Surroundings
+from kvstore.node.seeded.phase import SeedEnvironment
 from kvstore.node.seeded.run_loop import RunLoop
 from raft.disk.data_directory import DataDirectory
 from raft.disk.held_directory import hold
@@ -121,7 +121,7 @@ class SeededCluster(Cluster):
     # -- lives -----------------------------------------------------------------------------------------
 
     def _build(self, node: SeededNode) -> None:
-        world = Surroundings(
+        world = SeedEnvironment(
             lambda _: self._look_up(),
             lambda *what: self._restore(node, *what),
             Random(node.rng.getrandbits(64)),
@@ -175,7 +175,7 @@ class SeededCluster(Cluster):
             return
         era = node.era = self._era(int(directory.identity.cluster_id, 16))
         settings = self._settings(node, era.number)
-        origin = origin_of(directory, settings)
+        origin = bootstrap_of(directory, settings)
         node.storage_id, node.watcher = origin.storage_id, era.oracles
         if node.disk.data != (data := Data(era, node.storage_id)):
             node.disk.data = data

@@ -22,7 +22,7 @@ from kvstore.backup.encryption import EncryptionKey
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
 from kvstore.node.seeded.successor_watch import SuccessorWatch
-from kvstore.node.source_watch import Source
+from kvstore.node.source_watch import RestoreSource
 from tests.harness.small_s3 import BUCKET, of_strangers, small_s3
 from tests.harness.waiting import wait_for
 from tests.unit.kvstore.archive.successors import Cluster, founded
@@ -71,7 +71,7 @@ def test_a_successor_is_known_before_a_slow_bucket_is_listed(serve, monkeypatch,
     write_record(storage, Record(Owner(new, 1), int(has_folder), (old,)))
     monkeypatch.setattr(
         "kvstore.node.seeded.successor_watch.read_source",
-        lambda *_: may_list.wait(60) and Source("unreadable"),
+        lambda *_: may_list.wait(60) and RestoreSource("unreadable"),
     )
     watch = SuccessorWatch(SimpleNamespace(restore_from=ADDRESS, encryption_key=None))
     try:

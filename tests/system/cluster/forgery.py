@@ -13,7 +13,7 @@ import msgpack
 import zmq
 
 from actors import Address, MalformedFrame
-from actors.frame_admission import Prefixes
+from actors.frame_admission import HeaderWriter
 from kvstore.gateway.cluster.peers import Announce
 from kvstore.node.message_tags import make_codec
 from raft.actor_messages import Propose, QueryStatus, RoleChanged
@@ -53,7 +53,7 @@ class Forger:
         self._rng = random.Random(2)
         self._term = term
         self._codec = make_codec()
-        self._prefixes = Prefixes(name, cluster_id, self._rng.getrandbits(63))
+        self._prefixes = HeaderWriter(name, cluster_id, self._rng.getrandbits(63))
         self._context = zmq.Context()
         self._ear = self._socket(zmq.ROUTER)
         self._ear.bind(endpoints[name])

@@ -5,7 +5,7 @@ import time
 
 import zmq
 
-from actors.connection_admission import ConnectionLimit, Connections
+from actors.connection_admission import ConnectionCounter, ConnectionLimit
 from actors.drop_counters import Counters
 from actors.transport import TransportLimits
 from tests.harness.waiting import wait_for
@@ -14,7 +14,7 @@ HANDSHAKE_SECONDS = 2.0
 
 
 def test_a_place_that_becomes_free_is_given_though_refused_connections_wait() -> None:
-    connections = Connections(2, HANDSHAKE_SECONDS)
+    connections = ConnectionCounter(2, HANDSHAKE_SECONDS)
     for number in (1, 2, 3):
         connections.add(number, 0.0)
         assert connections.let_in(0.0) == (number < 3)
@@ -31,7 +31,7 @@ def test_a_place_that_becomes_free_is_given_though_refused_connections_wait() ->
 
 
 def test_no_more_are_let_in_than_there_are_places_however_long_a_crowd_stays() -> None:
-    connections = Connections(3, HANDSHAKE_SECONDS)
+    connections = ConnectionCounter(3, HANDSHAKE_SECONDS)
     inside: set[int] = set()
     refused: dict[int, float] = {}
     for number in range(2000):
@@ -52,7 +52,7 @@ def test_no_more_are_let_in_than_there_are_places_however_long_a_crowd_stays() -
 
 def test_those_who_come_and_go_are_all_let_in() -> None:
     """As many at a time as there are places; how many there were of late is of no matter."""
-    connections = Connections(2, HANDSHAKE_SECONDS)
+    connections = ConnectionCounter(2, HANDSHAKE_SECONDS)
     for number in range(100):
         connections.add(number % 7, number * 0.001)
         assert connections.let_in(number * 0.001)
@@ -61,7 +61,7 @@ def test_those_who_come_and_go_are_all_let_in() -> None:
 
 def test_free_places_go_to_connections_that_are_still_open() -> None:
     """A busy node cuts a connection only after it has asked. Such questions come first here, in each turn."""
-    connections = Connections(6, HANDSHAKE_SECONDS, most_open=8)
+    connections = ConnectionCounter(6, HANDSHAKE_SECONDS, most_open=8)
     inside: set[int] = set()
     refused: dict[int, int] = {}  # by descriptor: in which turn
     for turn in range(600):

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from actors import Address, Counters, MalformedFrame, ManualClock
-from actors.frame_admission import MAX_RUNS, MAX_STRANGERS, SILENCE_SECONDS, FrameFilter, Prefixes
+from actors.frame_admission import MAX_RUNS, MAX_STRANGERS, SILENCE_SECONDS, FrameFilter, HeaderWriter
 from actors.frame_header import HEADER_VERSION, Header, decode_prefix, encode_prefix
 
 HERE = Address("n1", "replication")
@@ -20,10 +20,10 @@ class Runs:
         self.counters = Counters(self.clock)
         self.filter = FrameFilter("n1", 7, self.counters)
         self.filter.allow("n2")
-        self._writers: dict[int, Prefixes] = {}
+        self._writers: dict[int, HeaderWriter] = {}
 
     def header(self, incarnation: int, is_express: bool = False) -> bytes:
-        writer = self._writers.setdefault(incarnation, Prefixes("n2", 7, incarnation))
+        writer = self._writers.setdefault(incarnation, HeaderWriter("n2", 7, incarnation))
         return writer.header("replication", HERE, is_express)
 
     def admits(self, header: bytes) -> bool:
@@ -114,20 +114,20 @@ def test_what_is_remembered_is_bounded() -> None:
         assert runs.admits(runs.header(incarnation))
     assert len(runs.filter._sources["n2"].runs) == MAX_RUNS
     for number in range(5000):
-        runs.filter.admit(Prefixes("n2", 7, 1).header(f"actor{number}", HERE), 0.0)
+        runs.filter.admit(HeaderWriter("n2", 7, 1).header(f"actor{number}", HERE), 0.0)
     assert len(runs.filter._known) <= 4096
 
 
 @pytest.mark.parametrize(
     ("writer", "destination", "reason"),
     [
-        (Prefixes("n2", 8, 1), HERE, "peer_wrong_cluster"),
-        (Prefixes("n3", 7, 1), HERE, "peer_unknown_source"),
-        (Prefixes("n1", 7, 1), HERE, "peer_unknown_source"),
-        (Prefixes("n2", 7, 1), Address("n3", "replication"), "peer_wrong_destination"),
+        (HeaderWriter("n2", 8, 1), HERE, "peer_wrong_cluster"),
+        (HeaderWriter("n3", 7, 1), HERE, "peer_unknown_source"),
+        (HeaderWriter("n1", 7, 1), HERE, "peer_unknown_source"),
+        (HeaderWriter("n2", 7, 1), Address("n3", "replication"), "peer_wrong_destination"),
     ],
 )
-def test_a_stranger_is_refused_with_a_reason(writer: Prefixes, destination: Address, reason: str) -> None:
+def test_a_stranger_is_refused_with_a_reason(writer: HeaderWriter, destination: Address, reason: str) -> None:
     """Another cluster's node, or one that is not configured, is counted under what is wrong."""
     runs = Runs()
     assert not runs.admits(writer.header("replication", destination))
@@ -168,7 +168,7 @@ def test_a_peer_taken_from_the_configuration_is_refused() -> None:
 def test_a_peer_that_lost_its_data_directory_is_refused_and_the_one_that_has_it_is_not() -> None:
     """Whatever was heard first, or was told with `allow`, is what its name stands for."""
     runs = Runs()
-    kept, wiped = Prefixes("n2", 7, 1, storage_id=11), Prefixes("n2", 7, 2, storage_id=12)
+    kept, wiped = HeaderWriter("n2", 7, 1, storage_id=11), HeaderWriter("n2", 7, 2, storage_id=12)
     assert runs.filter.storage_of("n2") == 0
     assert runs.admits(kept.header("replication", HERE))
     assert runs.filter.storage_of("n2") == 11
@@ -184,12 +184,12 @@ def test_a_peer_that_lost_its_data_directory_is_refused_and_the_one_that_has_it_
 
 def test_strangers_are_bounded_and_one_that_becomes_a_peer_stays_what_it_was() -> None:
     frame_filter = FrameFilter("n1", 7, Counters(ManualClock()), welcomes_strangers=True)
-    writer = Prefixes("n0", 7, 1, storage_id=5)
+    writer = HeaderWriter("n0", 7, 1, storage_id=5)
     assert frame_filter.admit(writer.header("gateway", HERE), 0.0) is not None
     frame_filter.allow("n0")
     assert frame_filter.storage_of("n0") == 5
     for number in range(3 * MAX_STRANGERS):
-        assert frame_filter.admit(Prefixes(f"x{number}", 7, 1).header("gateway", HERE), 0.0) is not None
+        assert frame_filter.admit(HeaderWriter(f"x{number}", 7, 1).header("gateway", HERE), 0.0) is not None
     assert len(frame_filter._strangers) == MAX_STRANGERS
     assert frame_filter.admit(writer.header("gateway", HERE), 0.0) is not None
 
@@ -210,7 +210,7 @@ def test_a_sender_keeps_the_storage_id_of_its_frame_when_another_one_is_let_in()
     runs, senders = Runs(), []
     for storage_id in (5, 6):
         runs.filter.allow("n2", storage_id)
-        header = Prefixes("n2", 7, storage_id, storage_id).header("replication", HERE)
+        header = HeaderWriter("n2", 7, storage_id, storage_id).header("replication", HERE)
         senders.append(runs.filter.admit(header, 0.0).source)
     assert [sender.storage_id for sender in senders] == [5, 6]
     assert senders[0] == Address("n2", "replication")

@@ -11,7 +11,7 @@ from multiprocessing.connection import wait
 import pytest
 
 from actors import ManualClock, host_lookup
-from actors.host_lookup import LOOK_UP_SECONDS, MAX_HOSTS, MAX_LOOK_UPS, NamedEndpoint, Names
+from actors.host_lookup import LOOK_UP_SECONDS, MAX_HOSTS, MAX_LOOK_UPS, NamedEndpoint, ThreadedResolver
 from tests.unit.actors.name_server import NameServer, name_server
 from tests.unit.actors.world import DEADLINE_SECONDS, Node, SocketWorld, link, pump
 
@@ -22,7 +22,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
         yield made
 
 
-def answers(asked: Names) -> dict[str, host_lookup.Addresses]:
+def answers(asked: ThreadedResolver) -> dict[str, host_lookup.Addresses]:
     """What comes next."""
     ready = wait([asked.descriptor], DEADLINE_SECONDS)
     assert ready, "no answer came"
@@ -101,7 +101,7 @@ def test_an_address_is_awaited_in_a_program_with_many_open_files(server: NameSer
 def test_a_name_that_hangs_holds_up_no_other(server: NameServer) -> None:
     server.silent = {"stuck"}
     server.addresses = {"stuck": ("10.0.0.9",), "good": ("10.0.0.1",)}
-    asked = Names()
+    asked = ThreadedResolver()
     asked.seek("stuck")
     asked.seek("good")
     assert answers(asked) == {"good": ("10.0.0.1",)}
@@ -115,7 +115,7 @@ def test_a_look_up_that_takes_too_long_is_not_the_last_one_and_their_number_is_b
 ) -> None:
     server.silent = {"stuck"}
     clock = ManualClock()
-    asked = Names(clock.now)
+    asked = ThreadedResolver(clock.now)
     for _ in range(MAX_LOOK_UPS + 2):
         asked.seek("stuck")
         asked.seek("stuck")
@@ -134,7 +134,7 @@ def test_a_process_that_can_start_no_thread_looks_up_later(
         raise RuntimeError("can't start new thread")
 
     server.addresses = {"n2": ("10.0.0.2",)}
-    asked = Names()
+    asked = ThreadedResolver()
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse)
         asked.seek("n2")
@@ -146,7 +146,7 @@ def test_a_process_that_can_start_no_thread_looks_up_later(
 
 def test_the_number_of_names_is_bounded_and_unused_ones_make_way(server: NameServer) -> None:
     server.silent = {f"host{number}" for number in range(MAX_HOSTS)}
-    asked = Names()
+    asked = ThreadedResolver()
     for number in range(MAX_HOSTS):
         asked.seek(f"host{number}")
     asked.seek("one-more")
@@ -160,7 +160,7 @@ def test_the_number_of_names_is_bounded_and_unused_ones_make_way(server: NameSer
 
 def test_a_new_connection_is_led_to_the_last_good_answer_though_the_server_fails(server: NameServer) -> None:
     server.addresses = {"n2": ("10.0.0.2",)}
-    asked = Names()
+    asked = ThreadedResolver()
     first = NamedEndpoint("tcp://n2:7101")
     asked.begin(first)
     assert first.numeric == ""

@@ -16,7 +16,7 @@ from actors import (
     UnusableLibrary,
     ZeroMqTransport,
 )
-from actors.peer_link import Sender
+from actors.peer_link import PeerSocket
 from tests.unit.actors.proxy import Proxy
 from tests.unit.actors.world import (
     Inward,
@@ -230,7 +230,7 @@ def test_nothing_is_queued_for_a_peer_that_is_down(world: World) -> None:
     second.close()
 
 
-def refuse_to_wait(sender: Sender) -> None:
+def refuse_to_wait(sender: PeerSocket) -> None:
     """From now on, a send that would wait for room in the queue fails the test."""
     send = sender.send
 

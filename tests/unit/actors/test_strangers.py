@@ -8,7 +8,7 @@ import msgpack
 import pytest
 
 from actors import Actor, Address
-from actors.frame_admission import Prefixes
+from actors.frame_admission import HeaderWriter
 from actors.frame_header import HEADER_VERSION
 from tests.nobody import nobody
 from tests.unit.actors.world import (
@@ -61,7 +61,7 @@ def siege(sockets: SocketWorld) -> Iterator[Siege]:
 def header(
     node: str = "n3", cluster_id: int = CLUSTER_ID, to: Address = HERE, *, incarnation: int = 1, skip: int = 0
 ) -> bytes:
-    writer = Prefixes(node, cluster_id, incarnation)
+    writer = HeaderWriter(node, cluster_id, incarnation)
     for _ in range(skip):
         writer.header("recorder", to)
     return writer.header("recorder", to)

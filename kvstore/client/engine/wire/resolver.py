@@ -14,7 +14,7 @@ from typing import Final
 import zmq
 
 from kvstore.client.engine.wire.finalizers import keep_for_finalizers
-lazy from actors.host_lookup import NamedEndpoint, Names, await_address
+lazy from actors.host_lookup import NamedEndpoint, ThreadedResolver, await_address
 
 _WITHOUT_NAME: Final = re.compile(r"ipc:|tcp://(\[|[0-9.]+:)")
 
@@ -24,7 +24,7 @@ class HostResolver:
 
     def __init__(self, on_descriptor: Callable[[int, bool], None]) -> None:
         self._on_descriptor = on_descriptor
-        self._names: Names | None = None  # made for the first name
+        self._names: ThreadedResolver | None = None  # made for the first name
         self._sought: dict[int, tuple[zmq.Socket[bytes], NamedEndpoint]] = {}  # by connection
         self.descriptor = -1  # when it is readable, call take_answers()
 
@@ -51,7 +51,7 @@ class HostResolver:
         named = NamedEndpoint(endpoint)
         if named.host:
             if self._names is None:
-                self._names = Names()
+                self._names = ThreadedResolver()
                 keep_for_finalizers(self, self._names)
                 self.descriptor = self._names.descriptor
                 self._on_descriptor(self.descriptor, True)

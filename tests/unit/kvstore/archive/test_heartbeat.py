@@ -8,7 +8,7 @@ from kvstore.archive.lineage import Lineage
 from kvstore.archive.storage import Directory
 from kvstore.archive.succession import ClusterFolder
 from kvstore.node.restore_source import read_source
-from kvstore.node.source_watch import Known, Predecessor, fault_of
+from kvstore.node.source_watch import ClusterFacts, Predecessor, fault_of
 from tests.unit.kvstore.archive.successors import Cluster, founded
 from tests.unit.kvstore.archive.world import World
 
@@ -118,7 +118,10 @@ def test_a_forgotten_copy_does_not_use_a_pause_of_the_other_archiver(pair):
 
 def test_only_the_copy_has_an_alarm_and_only_while_the_heartbeat_changes(pair):
     first = pair.first.cluster_id
-    watches = {Known(first): Predecessor(), Known(pair.copy.cluster_id, (first,)): Predecessor()}
+    watches = {
+        ClusterFacts(first): Predecessor(),
+        ClusterFacts(pair.copy.cluster_id, (first,)): Predecessor(),
+    }
 
     def alarms(now):
         source = read_source(str(pair.path), None, tries_files=True)

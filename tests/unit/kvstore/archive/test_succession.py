@@ -21,7 +21,7 @@ from kvstore.backup.encryption import EncryptionKey, WrongKey
 from kvstore.base.codes import ADD_KEY, ADD_USER, REMOVE_KEY, REMOVE_USER, SET_PASSWORD
 from kvstore.node.restore_source import read_source
 from kvstore.node.seeded.first_state import SourceUnusable
-from kvstore.node.source_watch import Known, fault_of
+from kvstore.node.source_watch import ClusterFacts, fault_of
 from kvstore.protocol.archives import BASE
 from kvstore.protocol.users import user_body
 from kvstore.system.key_files import write_encryption_key
@@ -92,7 +92,7 @@ def test_each_loss_restores_the_newest_cluster_whatever_the_clocks_say(site, sec
 
 
 def fault_in(path, cluster):
-    known = Known.of(int(cluster.cluster_id, 16), cluster.machine, Configuration())
+    known = ClusterFacts.of(int(cluster.cluster_id, 16), cluster.machine, Configuration())
     return fault_of(read_source(str(path), None), known)
 
 

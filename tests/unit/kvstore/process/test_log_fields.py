@@ -7,7 +7,7 @@ import re
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.audit import origin
+from kvstore.gateway.auth.audit import address_suffix
 from kvstore.process.logs import JsonFormatter, KeyValueFormatter
 
 PARTS = ["'", '"', "\\", " ", "=", "\n", "\r", "\u2028", "%s", " event=logged_in ", " user=ann", "ü" * 95]
@@ -25,7 +25,13 @@ def lines(template, *arguments, logger="assent.audit", error=None):
 def test_a_value_stays_in_its_field(text):
     template = "event=refused a=%r b=%s cut=%.100r short=%.100s key=%r list=%r %s last=%d%s"
     line, fields = lines(
-        template, *[text] * 4, text.encode(errors="replace"), [text, 1], f"c={text!r}", 7, origin(text)
+        template,
+        *[text] * 4,
+        text.encode(errors="replace"),
+        [text, 1],
+        f"c={text!r}",
+        7,
+        address_suffix(text),
     )
     names = ["event", "a", "b", "cut", "short", "key", "list", "c", "last", "address"]
     assert re.findall(r"(\w*)=", line) == names and line.isprintable()

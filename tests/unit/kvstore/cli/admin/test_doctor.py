@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from kvstore import errors
 from kvstore.cli import cli, exit_codes
 from kvstore.client import Alarm, ClusterMismatch, KeptPath, KeyRefused
-from kvstore.gateway.alarms.alarm_list import ALARMS, View, member_causes
+from kvstore.gateway.alarms.alarm_list import ALARMS, ClusterHealth, member_causes
 from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import ERROR, OK, WARNING, AskedNode, CheckResult, SeenCluster
 from kvstore.protocol.archives import ExpectedArchive
@@ -461,7 +461,7 @@ def test_without_a_majority_the_way_to_the_data_is_named() -> None:
 
 @pytest.mark.parametrize(("has_keys", "remedy"), [(False, "assent keys new"), (True, "--etcd-tls-cert")])
 def test_an_open_node_is_told_what_it_lacks(has_keys: bool, remedy: str) -> None:
-    view = View("n1", Configuration(["n1"]), "n1", is_open=True, has_keys=has_keys)
+    view = ClusterHealth("n1", Configuration(["n1"]), "n1", is_open=True, has_keys=has_keys)
     alarms = [Alarm(*cause, 0) for cause in member_causes(view)]
     [found] = [each for each in findings(seen(1, alarms=alarms)) if each.check == "alarm"]
     assert remedy in found.remedy and ("all data" in found.found) != has_keys

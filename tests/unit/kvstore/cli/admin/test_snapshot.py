@@ -14,7 +14,7 @@ from kvstore.client.errors import SnapshotBroken, SnapshotDamaged
 from kvstore.errors import AssentError, NoLeader, Overloaded, Unreachable
 from kvstore.node.config.parsers import parse_cluster
 from kvstore.node.config.settings import derive_cluster_id, load_settings
-from kvstore.node.find_own_cluster import open_directory, origin_of
+from kvstore.node.find_own_cluster import bootstrap_of, open_directory
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import WatchHub
 from raft.core.membership import Configuration
@@ -129,7 +129,7 @@ def test_a_node_starts_in_it_as_usual(tmp_path: Path, file: Path) -> None:
     settings = load_settings(flags, {})
     directory = open_directory(settings, lambda: False)
     assert directory is not None
-    origin = origin_of(directory, settings)
+    origin = bootstrap_of(directory, settings)
     assert origin.cluster_id not in (derive_cluster_id(settings.cluster), 0xFF) and origin.storage_id
     log = directory.open_log()
     recovered = log.load()

@@ -215,6 +215,6 @@ def test_every_write_gets_one_answer_and_nothing_stays_counted(seed: int) -> Non
         leader.step()
     refused = sum(refusal.request_count for refusal in leader.refusals)
     assert leader.answered.total() + refused == leader.sent_count.total()
-    assert gateway._intake.fair_queue._bulk == gateway._pending._size_bytes == 0
+    assert gateway._scheduler.fair_queue._bulk == gateway._pending._size_bytes == 0
     for tenant in gateway._callers.tenants():
         assert tenant.in_flight == tenant.waiting_requests == tenant.waiting_bytes == 0

@@ -8,10 +8,10 @@ import pytest
 
 import kvstore.node.wiring
 from kvstore.client.results import Alarm, decode_status
-from kvstore.gateway.alarms.alarm_list import ALARMS, GONE_SECONDS, Alarms, View, member_causes
-from kvstore.gateway.alarms.monitor import Monitor
+from kvstore.gateway.alarms.alarm_list import ALARMS, GONE_SECONDS, AlarmList, ClusterHealth, member_causes
+from kvstore.gateway.alarms.monitor import AlarmMonitor
 from kvstore.gateway.cluster.founder_checks import Founders, founder_causes, founders_at
-from kvstore.gateway.monitoring.usage_report import Overview
+from kvstore.gateway.monitoring.usage_report import UsageReport
 from kvstore.protocol.limits import Bound
 from kvstore.protocol.member_notes import Note, with_note
 from kvstore.protocol.remedies import AlarmCause, remedy_name
@@ -29,9 +29,9 @@ FIVE = Configuration({"n1", "n2", "n3", "n4", "n5"})
 SILENT = [AlarmCause("member_silent", "n2", "nothing is heard from n2")]
 
 
-def view(**changes: Any) -> View:
+def view(**changes: Any) -> ClusterHealth:
     """What n1 sees of five nodes that are well, but for these changes."""
-    whole = View("n1", FIVE, "n1")
+    whole = ClusterHealth("n1", FIVE, "n1")
     assert not any(member_causes(whole))
     return whole._replace(**changes)
 
@@ -46,7 +46,7 @@ def founder_names(founders: Founders, configuration: Configuration = FIVE) -> li
     return [cause[:2] for cause in founder_causes("n1", founders, configuration)]
 
 
-def listed(alarms: Alarms) -> list[tuple[str, str]]:
+def listed(alarms: AlarmList) -> list[tuple[str, str]]:
     return [(name, subject) for name, subject, *_ in alarms.listed()]
 
 
@@ -81,12 +81,12 @@ def test_each_fault_between_the_members_is_a_cause() -> None:
 def test_a_node_that_was_removed_has_no_alarm() -> None:
     monitor = SimpleNamespace(
         _host=SimpleNamespace(node="n1"),
-        _alarms=Alarms(float),
+        _alarms=AlarmList(float),
         _causes=lambda now: [AlarmCause("fenced", "n1", "")],
     )
     for role, count in ("removed", 0), ("voter", 1):
         monitor._membership = SimpleNamespace(role_of=lambda node, role=role: role)
-        Monitor.look(monitor, 0.0)
+        AlarmMonitor.evaluate(monitor, 0.0)
         assert len(monitor._alarms.listed()) == count
 
 
@@ -117,40 +117,42 @@ def test_a_node_that_waits_to_be_added_misses_nobody() -> None:
 
 
 def test_a_cause_is_an_alarm_once_it_has_lasted_and_until_it_is_gone_for_a_while() -> None:
-    alarms = Alarms(lambda: 1_700_000_000.9)
+    alarms = AlarmList(lambda: 1_700_000_000.9)
     for second in range(60):
-        alarms.judge(SILENT, second)
+        alarms.evaluate(SILENT, second)
         assert alarms.listed() == []
-    alarms.judge(SILENT, 60)
+    alarms.evaluate(SILENT, 60)
     assert alarms.listed() == [("member_silent", "n2", "nothing is heard from n2", 1_700_000_000)]
-    alarms.judge([], 61)
-    alarms.judge(SILENT, 62)
+    alarms.evaluate([], 61)
+    alarms.evaluate(SILENT, 62)
     for second in range(63, 62 + int(GONE_SECONDS)):
-        alarms.judge([], second)
+        alarms.evaluate([], second)
         assert listed(alarms) == [("member_silent", "n2")]
-    alarms.judge([], 62 + GONE_SECONDS)
+    alarms.evaluate([], 62 + GONE_SECONDS)
     assert alarms.listed() == []
 
 
 def test_what_comes_and_goes_is_no_alarm() -> None:
-    alarms = Alarms(lambda: 0.0)
+    alarms = AlarmList(lambda: 0.0)
     for second in range(600):
-        alarms.judge([AlarmCause("quorum_at_risk", "", "a rolling restart")] if second % 50 else [], second)
+        alarms.evaluate(
+            [AlarmCause("quorum_at_risk", "", "a rolling restart")] if second % 50 else [], second
+        )
         assert alarms.listed() == []
 
 
 @pytest.mark.parametrize(("up_seconds", "is_told"), [(3, True), (20, True), (40, False)])
 def test_a_node_that_keeps_crashing_is_told_of(up_seconds: int, is_told: bool) -> None:
-    alarms = Alarms(lambda: 0.0)
+    alarms = AlarmList(lambda: 0.0)
     for second, causes in enumerate(([[]] * up_seconds + [SILENT] * 35) * 4):
-        alarms.judge(causes, second)
+        alarms.evaluate(causes, second)
     assert bool(alarms.listed()) == is_told
 
 
 def test_the_time_in_which_the_node_did_not_run_does_not_count() -> None:
-    alarms = Alarms(lambda: 0.0)
-    alarms.judge(SILENT, 1.0)
-    alarms.judge(SILENT, 3600.0)
+    alarms = AlarmList(lambda: 0.0)
+    alarms.evaluate(SILENT, 1.0)
+    alarms.evaluate(SILENT, 3600.0)
     assert alarms.listed() == []
 
 
@@ -222,7 +224,7 @@ def test_alarms_that_make_no_sense_are_left_out() -> None:
 @pytest.mark.parametrize(("kind", "remedy"), [("quota_keys", "quota_near"), ("leases", "limit_near")])
 def test_a_full_path_has_another_remedy_than_a_greedy_user(kind: str, remedy: str) -> None:
     owner = SimpleNamespace(nearly_full=lambda now: [Bound(kind, "/app", 9, 10, "web", 9)])
-    [(name, subject, text)] = Overview.causes(owner, 0.0)
+    [(name, subject, text)] = UsageReport.causes(owner, 0.0)
     assert (subject, remedy_name(name, subject, text)) == (kind, remedy)
 
 

@@ -6,7 +6,7 @@ from kvstore import protocol
 from kvstore.cli.admin.status import trouble_lines
 from kvstore.client.results import decode_status
 from kvstore.gateway.alarms.alarm_list import ALARMS
-from kvstore.gateway.alarms.members_behind import MembersBehind, Stored
+from kvstore.gateway.alarms.members_behind import MembersBehind, ReplicationProgress
 from kvstore.health.doctor_checks import check
 from kvstore.health.doctor_results import OK, AskedNode, SeenCluster
 from kvstore.http.monitor.health import readiness
@@ -23,8 +23,10 @@ def seconds_behind(match, *, term=lambda now: 1, silent=range(0), unanswering=ra
     """The seconds of 40 in which n2 is named, while the commit index is the time."""
     behind, found = MembersBehind(), []
     for now in range(40):
-        stored = Stored(term(now), now, {"n2": match(now), "n3": now}, ["n2"] * (now in unanswering))
-        notice = behind.judge(stored, ["n2"] * (now in silent), now)
+        stored = ReplicationProgress(
+            term(now), now, {"n2": match(now), "n3": now}, ["n2"] * (now in unanswering)
+        )
+        notice = behind.evaluate(stored, ["n2"] * (now in silent), now)
         found += [now] * (behind.names(now) == ["n2"])
         assert (notice is not None) == (now in found or now - 1 in found), "a healthy cluster sends nothing"
     assert behind.names(50) == []
@@ -57,7 +59,10 @@ def test_a_member_that_answers_no_heartbeats_is_named_though_it_lacks_nothing():
 )
 def test_a_member_is_catching_up_while_its_first_snapshot_advances(snapshot, last):
     behind = MembersBehind()
-    told = [behind.judge(Stored(1, 9, {"n2": 0}, (), {"n2": snapshot(now)}), (), now) for now in range(200)]
+    told = [
+        behind.evaluate(ReplicationProgress(1, 9, {"n2": 0}, (), {"n2": snapshot(now)}), (), now)
+        for now in range(200)
+    ]
     assert all(each.names == ["n2"] for each in told[10:])
     assert [now for now in range(10, 200) if told[now].catching_up] == [*range(10, last + 1)]
 

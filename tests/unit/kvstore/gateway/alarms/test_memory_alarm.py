@@ -1,7 +1,7 @@
 """A node that runs out of memory raises an alarm, and then the cluster refuses puts."""
 
 from kvstore import protocol
-from kvstore.gateway.alarms.memory_alarm import MemoryJudge
+from kvstore.gateway.alarms.memory_alarm import MemoryWatermarks
 from kvstore.node import memory_policy
 from kvstore.process.memory_limit import Memory
 from raft.applier.snapshots import SnapshotExchange
@@ -12,8 +12,8 @@ MIB = 1 << 20
 
 def verdicts(*moments):
     """Of a node with 1024 MiB, from its resident MiB and those of its store."""
-    judge = MemoryJudge()
-    notices = [judge.judge(own * MIB, (1024 - own) * MIB, stored * MIB) for own, stored in moments]
+    judge = MemoryWatermarks()
+    notices = [judge.evaluate(own * MIB, (1024 - own) * MIB, stored * MIB) for own, stored in moments]
     return " ".join("full" if each.is_full else "low" if each.is_low else "well" for each in notices)
 
 
@@ -125,10 +125,10 @@ def test_a_delete_brings_puts_back_if_the_memory_became_full_while_the_store_was
     for key in b"a", b"b", b"c":
         put(cluster, leader, key, bytes(MIB))
     cluster.run(1.0)
-    applier, judge = cluster.systems["n3"]._by_name["applier"].actor, MemoryJudge()
+    applier, judge = cluster.systems["n3"]._by_name["applier"].actor, MemoryWatermarks()
     applier._drop_store()
-    assert judge.judge(924 * MIB, 100 * MIB, applier.stored_bytes()).is_full
-    assert not judge.judge(924 * MIB, 100 * MIB, MIB).is_full
+    assert judge.evaluate(924 * MIB, 100 * MIB, applier.memory.stored_bytes()).is_full
+    assert not judge.evaluate(924 * MIB, 100 * MIB, MIB).is_full
 
 
 def test_a_restored_store_shares_the_records_that_have_not_changed():

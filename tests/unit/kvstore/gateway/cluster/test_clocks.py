@@ -6,7 +6,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.errors import DoubtfulTime, error_of_result
-from kvstore.gateway.cluster.clocks import ClockReading, Clocks
+from kvstore.gateway.cluster.clocks import ClockReading, ClusterClock
 from kvstore.protocol import history
 from kvstore.state_machine.numbering import EPOCH_MICROSECONDS
 from tests.harness.bodies import set_time_body
@@ -97,7 +97,7 @@ def test_all_members_name_the_wrong_clock_until_it_is_set():
 
 def test_an_answer_that_waited_is_no_reading():
     now = [0.0]
-    clocks = Clocks(lambda: DATE + now[0], lambda: now[0])
+    clocks = ClusterClock(lambda: DATE + now[0], lambda: now[0])
     clocks.follow({"n1", "n2", "n3"}, {"n2", "n3"})
     question = clocks.question()
     now[0] = 60.0  # this process was paused
@@ -226,7 +226,7 @@ def test_the_raise_waits_with_an_alarm_at_one_clock_against_one(restored, wrong,
     ],
 )
 def test_the_time_of_a_majority_needs_most_voters_and_no_learner(others, agreed):
-    clocks = Clocks(lambda: DATE, lambda: 0.0)
+    clocks = ClusterClock(lambda: DATE, lambda: 0.0)
     assert clocks.time_of_majority() is None
     voters = {f"n{number}": seconds for number, seconds in enumerate(others, 2)}
     clocks.follow({"n1", "learner", *voters}, voters.keys())

@@ -36,5 +36,5 @@ def test_an_answer_counts_until_the_member_connects_again():
 def test_a_lost_question_is_repeated_and_a_node_that_has_left_is_forgotten():
     version, asked = leader(n2=4, gone=4)
     for _ in range(2):
-        version.tend(OTHERS)
+        version.tick(OTHERS)
     assert (asked, version.known) == (["n3", "n3"], {"n2": 4})

@@ -128,7 +128,7 @@ def test_a_woken_worker_has_no_job_until_it_asks_again(service, web):
 
 
 def test_a_worker_for_which_the_node_has_no_room_is_told_to_pause(service, node, web):
-    service.gateway(node)._turns.most_waiters = 0
+    service.gateway(node)._lock_waiters.most_waiters = 0
     answer = web.ask("take", **worker(web), wait=5)
     assert (answer["error"], answer["retry"], answer["retry_after_ms"]) == ("job_pending", False, 500)
 

@@ -9,7 +9,7 @@ from kvstore import protocol
 from kvstore.base import codes
 from kvstore.gateway.json import requests
 from kvstore.gateway.json.forwarder import BATCH_WRITES
-from kvstore.gateway.json.operations import Mistake, translate
+from kvstore.gateway.json.operations import InvalidRequest, translate
 from kvstore.gateway.json.requests import REPEAT_SECONDS, ForgottenSessions
 from kvstore.protocol.users import Limits
 from tests.harness.memory_cluster import MemoryCluster
@@ -150,7 +150,7 @@ def test_a_closing_under_way_is_repeated_only_after_a_while():
 def test_the_short_way_of_a_plain_put_equals_the_general_one(name):
     def translated(fields):
         request = translate(json.dumps(fields).encode())
-        return request if isinstance(request, Mistake) else astuple(request)
+        return request if isinstance(request, InvalidRequest) else astuple(request)
 
     for given in ["", "é", "7", 0, 300, 2**53, 1.0, None, True, [[]], {"base64": "/w=="}, "v" * (2 << 20)]:
         fields = put("0123456789abcdef-5-7") | {name: given}

@@ -109,7 +109,7 @@ def test_the_waits_of_an_ended_connection_are_forgotten(service):
     ("key", "admitted"), [("/app/a", 20), ("/app/" + "a" * 256, 10)], ids=["short", "long"]
 )
 def test_a_user_with_too_many_waits_leaves_room_for_another(service, monkeypatch, key, admitted):
-    monkeypatch.setattr(waiting.Waits, "most_waiters", 20)
+    monkeypatch.setattr(waiting.ChangeWaiters, "most_waiters", 20)
     greedy = waiter(service, 30, key=key)
     assert errors(greedy) == ["overloaded"] * (30 - admitted)
     modest = waiter(service, user=None, key=key)

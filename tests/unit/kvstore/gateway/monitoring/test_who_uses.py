@@ -81,7 +81,7 @@ def test_users_have_a_bounded_number_of_labels() -> None:
         caller = callers.meet(number.to_bytes(8, "big"))
         caller.user, caller.received_bytes = f"user-{number}", 1
     for second in range(1, 6):
-        callers.tend(second)
+        callers.tick(second)
     assert len(callers.totals) == MAX_NAMED_USERS + 1 and callers.totals[OTHERS][2] == 99 - MAX_NAMED_USERS
     assert list(callers) == []
 

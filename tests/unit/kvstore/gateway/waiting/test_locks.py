@@ -5,7 +5,7 @@ import pytest
 
 from kvstore import protocol
 from kvstore.base import codes
-from kvstore.gateway.waiting.locks import Turns
+from kvstore.gateway.waiting.locks import LockWaiters
 from kvstore.protocol import channels, leases
 from kvstore.protocol.locks import GONE, HELD, WAITING, turn_body
 from kvstore.protocol.users import Limits
@@ -105,13 +105,13 @@ def test_waiters_count_as_watches_of_their_user_and_have_its_limit(service):
         "those behind it must not keep the first from its turn"
     )
     assert service.metric(service.leading, "user_watches")["web"] == 3
-    _, users = service.gateway(service.leading)._overview._loads(service.gateway(service.leading).now())
+    _, users = service.gateway(service.leading)._usage._loads(service.gateway(service.leading).now())
     assert {each.user: each.watches for each in users}["web"] == 3
 
 
 def test_a_crowd_is_bounded_and_looks_in_turns(service, monkeypatch):
-    monkeypatch.setattr(Turns, "most_waiters", 200)
-    monkeypatch.setattr(Turns, "most_reading", 4)
+    monkeypatch.setattr(LockWaiters, "most_waiters", 200)
+    monkeypatch.setattr(LockWaiters, "most_reading", 4)
     claim(service, 1)
     place, asker = (2, claim(service, 2)), Asker(service)
     asker.wait(*[place] * 256)

@@ -15,10 +15,10 @@ from kvstore.node.message_tags import make_codec
 from kvstore.node.node import LIMITS
 from kvstore.node.seeded import successor_watch
 from kvstore.node.seeded.directory import SeededDirectory
-from kvstore.node.seeded.phase import Surroundings
+from kvstore.node.seeded.phase import SeedEnvironment
 from kvstore.node.seeded.run_loop import RunLoop
 from kvstore.node.seeded.successor_mark import refuse_marked
-from kvstore.node.source_watch import End, Source
+from kvstore.node.source_watch import RestorePoint, RestoreSource
 from kvstore.protocol.admin import join_address
 from kvstore.protocol.member_notes import Note, with_note
 from kvstore.seeds.hello import Hello, Plan, State
@@ -69,7 +69,7 @@ class Node:
         self.point, self.settings, self.clock = MountPoint(disk), settings_with(**more), ManualClock()
         self.successor, self.restores, self.hellos = successor, [], []
         seeds = {seed: (seed,) for seed in self.settings.seeds}
-        world = Surroundings(
+        world = SeedEnvironment(
             lambda _: seeds, self._restore, Random(1), lambda: 0.0, lambda *_: self.successor, read
         )
         self.loop = RunLoop(self.settings, self.point, world)
@@ -220,7 +220,7 @@ def test_a_restored_state_is_used_only_for_the_founders_that_have_promised(is_em
 
 def answered(position: int) -> Future:
     result = Future()
-    result.set_result(Source("backup", end=End("x", position)))
+    result.set_result(RestoreSource("backup", end=RestorePoint("x", position)))
     return result
 
 
@@ -346,8 +346,8 @@ def test_a_node_that_learns_late_of_a_successor_stops_serving():
 
 
 def test_a_source_that_hangs_or_fails_holds_no_start_and_is_asked_until_it_answers(monkeypatch):
-    replaced = Source("archive", newest=Owner("new", 1), replaced=(OLD,))
-    answers, may_answer = [Source("unreadable"), Source("empty"), replaced], threading.Event()
+    replaced = RestoreSource("archive", newest=Owner("new", 1), replaced=(OLD,))
+    answers, may_answer = [RestoreSource("unreadable"), RestoreSource("empty"), replaced], threading.Event()
     monkeypatch.setattr(
         "kvstore.node.seeded.successor_watch.read_source", lambda *_: may_answer.wait(60) and answers.pop(0)
     )
