@@ -1,5 +1,8 @@
 """Decides by their headers which frames from other nodes are let in, and writes outgoing headers.
 
+ZeroMQ reconnects silently, so frames of an old connection or an old process may arrive late. Incarnations and
+sequence numbers filter them out: each frame is let in at most once, and in the order of its connection.
+
 Knows headers and counters, nothing of sockets or payloads. A frame is refused and counted in these cases:
 - it has another version or cluster id, has a foreign label, or is for another node;
 - its sender is not a peer, unless strangers are welcome;

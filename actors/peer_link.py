@@ -1,4 +1,8 @@
-"""The connections to one other node. Knows zmq and host names, not frames."""
+"""The connections to one other node. Knows zmq and host names, not frames.
+
+A heartbeat behind megabytes of log would come too late (head-of-line blocking). So express frames have a
+connection of their own. Frames keep their order only within one of the two.
+"""
 
 import time
 

@@ -1,5 +1,7 @@
 """Finds the key with which another node listens. Knows zmq's monitors and the guard.
 
+This is key rotation by trial, with exponential backoff.
+
 While a cluster changes its key, some nodes listen with the new one and some with the former. A node does not
 say which: with a wrong key, the handshake fails. Then the next key is tried.
 

@@ -1,4 +1,10 @@
-"""The rule by which several owners share a limit, so that none can use it up for the others. Pure."""
+"""The rule by which several owners share a limit, so that none can use it up for the others. Pure.
+
+Fixed shares would waste the room of idle owners, and one common limit would let one owner starve the rest.
+Network switches share their buffers by dynamic thresholds (Choudhury and Hahne): an owner may hold a multiple
+of what is still free. Here that rule holds only beyond the limit. The total never exceeds
+`with_reserve(limit)`.
+"""
 
 
 def with_reserve(limit: int) -> int:

@@ -1,7 +1,8 @@
 """Lets a loop wait a little for room in a queue to a client. Knows the clock, and nothing of sockets.
 
 One turn may send more than a queue holds before the I/O thread has run, however fast the client reads. But a
-client that reads slowly must not hold the loop up. So all waits of a port share a small part of the time.
+client that reads slowly must not hold the loop up. So all waits of a port draw on one token bucket, whose
+tokens are seconds. In the long run, they take at most _SHARE of the time.
 """
 
 import time

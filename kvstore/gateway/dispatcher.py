@@ -147,7 +147,7 @@ class Dispatcher:
     def _take_about_node(
         self, frame: PendingFrame, bodies: list[bytes], status_frames: list[PendingFrame], now: float
     ) -> None:
-        if frame.kind == WAIT:  # its bytes count with each look
+        if frame.kind == WAIT:  # its bytes count with each read
             self._lock_waiters.take_all(frame, bodies, now)
             return
         frame.caller.received_bytes += frame.size_bytes

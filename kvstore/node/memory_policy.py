@@ -1,4 +1,9 @@
-"""Decides what the store does when memory is short: sweep faster, make entries wait, or make room."""
+"""Decides what the store does when memory is short: sweep faster, make entries wait, or make room.
+
+Compacted versions are freed by an incremental sweep. As with an incremental garbage collector, entries run up
+a debt of sweeping, and later ones wait until it is paid. This back pressure lasts PAY_SECONDS at most, unless
+the last memory is at stake.
+"""
 
 import logging
 from collections.abc import Callable

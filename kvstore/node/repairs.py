@@ -1,4 +1,9 @@
-"""Carries out the autopilot's steps in the core of a leader. Knows the core, and no actor or clock."""
+"""Self-healing on a leader: carries out the autopilot's steps, and replaces a silent voter with a spare.
+
+Each call proposes at most one change of the members, and the core refuses an unsafe one. Knows the core, and
+for how many election timeouts each member has been silent. There is no clock: a leader that was suspended
+does not take the others for silent. A new leader begins to count anew.
+"""
 
 import logging
 from collections.abc import Mapping

@@ -1,4 +1,8 @@
-"""Decides which subscriptions reach the watch hub, by the shares that `Watchers` keeps."""
+"""Decides which subscriptions reach the watch hub, by the shares that `Watchers` keeps.
+
+This is admission control for watches, which never pass the gateway's gate. Each refusal is decided before the
+hub has spent memory on the topic.
+"""
 
 from collections.abc import Callable
 

@@ -1,11 +1,22 @@
-"""How much bulk work may be proposed and unapplied, so that a write behind it does not wait long.
+"""A congestion controller: says how much bulk work may be proposed and not yet answered.
 
-Pure: it is told how long some batches took, and how much work was under way with them. It needs to know
-neither what limits the cluster, be it processors, disks or the network, nor how far apart the nodes are.
+A write waits for all that was proposed before it. So too much under way delays everybody (bufferbloat), and
+too little leaves the cluster idle. The right amount depends on processors, disks and distance, and nobody
+configures it.
+
+The controller is based on delay, as TCP Vegas and BBR are. It times one batch at a time, which gives a rate:
+the work under way, divided by the seconds. By Little's law, the window is that rate times the delay that is
+wanted. After a batch that was in time, the window can only grow. After a late one, it can only shrink.
+Between distant nodes, it is filled in parts (pacing).
+
+There are two windows. The wide one aims at throughput. The narrow one aims at a short delay, and holds while
+a quiet tenant writes beside a heavy one. Neither falls below its minimum, so bulk always advances. Pure: the
+times are passed in.
 """
 
 from typing import Final
 
+# Sizes are in work, which `fair_queue.py` defines.
 MIN_NARROW: Final = 16 << 10
 MIN_WIDE: Final = 2 << 20
 FIRST_WIDE: Final = 8 << 20

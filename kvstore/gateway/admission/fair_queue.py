@@ -1,9 +1,10 @@
 """Fair queueing: lets the tenants take turns at proposing writes, by the work that they cause.
 
-Knows tenants, frames and their sizes; the time is passed in. What is proposed is applied in that order, so a
-write can overtake only here. A tenant with little under way never waits. All other writes are *bulk*, and
-only a window of bulk is under way at a time. The rest waits in one queue for each tenant, and the queues are
-served by deficit round robin. So the writes of one tenant keep their order.
+Knows tenants, frames and their sizes; the time is passed in. Without this, one import would delay every other
+client by all that it has sent. What is proposed is applied in that order, so a write can overtake only here.
+A tenant with little under way never waits. All other writes are *bulk*, and only a congestion window of bulk
+is under way at a time. The rest waits in one queue for each tenant, and the queues are served by deficit
+round robin. So the writes of one tenant keep their order.
 
 *Work* is counted in bytes. A request adds a fixed amount, and more if the tenant's last ones took long.
 """

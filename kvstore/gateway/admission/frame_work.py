@@ -1,4 +1,8 @@
-"""Tells the transport which frames cost more than their size says, so that a turn takes fewer of them."""
+"""Tells the transport which frames cost more than their size says, so that a turn takes fewer of them.
+
+The transport ends a turn's reading after a number of bytes. Weighing the dear frames keeps a turn short, and
+so the heartbeats on time.
+"""
 
 from typing import Final
 

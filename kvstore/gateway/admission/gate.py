@@ -1,4 +1,10 @@
-"""Decides whether this node takes a request: it has to serve, to have room, and to lead for a write."""
+"""Load shedding: refuses at once what this node cannot serve, or has no room for.
+
+A refusal here costs little, and tells the client for certain that nothing was applied. A request passes if
+the node is in service, and the pending requests have room for it. A write also needs this node to lead, and
+its deadline to lie ahead. Renewals and operators' requests may use the reserve of that room, however much
+their tenant holds.
+"""
 
 from kvstore import protocol
 from kvstore.gateway.admission.lease_renewals import is_renewal

@@ -4,6 +4,8 @@ Each renewal alone would cost a log entry, a sync and a round of messages. A ren
 wait, and says so with a first id of 0. The first one is proposed at once. Those that arrive within
 GATHER_SECONDS after it are proposed together at the end of that time, or with the next write or other
 renewal. Knows only the first bytes of a renewal's body.
+
+This is coalescing, in the manner of Nagle's algorithm. No renewal is held for longer than GATHER_SECONDS.
 """
 
 import re

@@ -1,7 +1,11 @@
-"""Meters the rates that an operator has allowed a user: requests and bytes a second, at this node.
+"""Holds a user to the rates that an operator has allowed: requests and bytes a second, at this node.
 
-Pure: the time is passed in. A user may be one second ahead of its rates. The bytes of an answer count when it
-is sent, so a large one delays the next requests.
+This is a token bucket in the form of the generic cell rate algorithm (GCRA). It keeps no tokens, but the time
+at which all that was let in is paid for. So it needs no timer, and can tell when a request that has to wait
+is due.
+
+No request is due while that time is more than BURST_SECONDS ahead. The size of an answer is known only when
+it is sent, so a large one delays the next requests. Pure: the time is passed in.
 """
 
 from collections import deque

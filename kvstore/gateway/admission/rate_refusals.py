@@ -1,5 +1,9 @@
 """Refuses a RATE from a read while its limit is used up, so that a flood of refusals fills no log.
 
+RATE is the command of the rate limit that programs use as a recipe. It is a write, so even a refused one
+would cost a log entry. The set of used-up keys is a negative cache, and only a hint: it decides whether to
+read first, and never what the answer is.
+
 A RATE that the read does not refuse goes on as the write that it is, behind those that came meanwhile.
 """
 
@@ -42,7 +46,7 @@ class _RateProbe(InternalRead):
 
 
 class RateRefusals:
-    """Owned by the reception. `exhausted` has the keys of the limits whose last RATE was refused."""
+    """Owned by the dispatcher. `exhausted` has the keys of the limits whose last RATE was refused."""
 
     def __init__(self, exhausted: set[bytes], replies: Replies, pass_on: PassOn) -> None:
         self.exhausted = exhausted

@@ -1,9 +1,12 @@
 """Decides whether admitted reads and writes proceed at once, wait, or are refused.
 
-Knows callers, pending frames and batches, but neither sockets nor actors; the time is passed in. A request
-first passes its user's rate limits, if an operator has set any. A read then proceeds, and is scheduled fairly
-in the applier. A write may be refused while space is low, and may wait in the fair queue, where users take
-turns. Lease renewals skip all of this.
+A request first passes its user's rate limits, if an operator has set any. A read then proceeds, and is
+scheduled fairly in the applier. A write may be refused while space is low, and may wait in the fair queue.
+Lease renewals skip all of this, up to a bound for each tenant. What proceeds in one turn leaves as one batch
+of each kind, so that the writes share a sync (group commit).
+
+Whatever waits here is also a pending frame, and so is bounded and has a deadline. A write that waits has not
+been proposed, so its refusal is certain. Knows neither sockets nor actors; the time is passed in.
 """
 
 from collections import defaultdict

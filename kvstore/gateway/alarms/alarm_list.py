@@ -1,5 +1,7 @@
 """Keeps a node's list of alarms: problems that last and need an operator.
 
+This is debouncing, as with the `for` clause of an alerting rule in Prometheus.
+
 Pure: the time comes in as an argument. Most of what goes wrong fixes itself within seconds: another leader is
 elected, or a process is started again. So a *cause* is an alarm only after it has lasted for the time in
 its row of `kvstore/protocol/remedies.py`. The alarm ends by itself soon after its cause. Nobody can disarm

@@ -1,5 +1,8 @@
 """Judges whether a node is short of memory. A shortage first raises an alarm, and a worse one refuses puts.
 
+These are two watermarks with hysteresis: a shortage ends only when the free memory is an eighth above its
+mark, or when the store has shrunk.
+
 Pure: the figures come in as arguments. Python keeps the memory of small objects for later ones, so the system
 may see none of it come back after a delete. A store that has shrunk may therefore grow to its former size.
 """
@@ -72,7 +75,7 @@ class _Watermark:
 
 
 class MemoryWatermarks:
-    """Owned by the gateway."""
+    """The marks for low and for full memory. Owned by the gateway."""
 
     def __init__(self) -> None:
         self._low, self._full = _Watermark(), _Watermark()

@@ -1,4 +1,8 @@
-"""Judges this node's disk space and memory, and collects the causes of all its alarms."""
+"""Checks this node's disk space and memory, and collects the causes of all its alarms.
+
+Alarms are level-triggered. Each component yields the faults that it has now, and none has to report that one
+has ended.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 

@@ -55,7 +55,7 @@ class CrowdedNotice(SpaceNotice):
 
 
 class SpaceAlarm:
-    """Owned by the gateway."""
+    """Combines the members' reports of disk and memory into `is_on`. Owned by the gateway."""
 
     def __init__(self, own_name: str, quota_bytes: int = 0) -> None:
         self._own_name = own_name

@@ -92,7 +92,7 @@ class Caller:
         self.is_acting = False  # its connection has no user, and acts for one
         self.user = self.key = ""  # names
         self.program = Program()
-        self.outflow = Outflow()  # all callers of a connection share it; see `send_queues.py`
+        self.outflow = Outflow()  # all callers of a connection share it; see `replies/send_queues.py`
         self.report: tuple[float, list[ClientLoad], list[Bound]] | None = None  # of an etcd proxy, and when
         self.reads = self.writes = self.received_bytes = self.sent_bytes = self.refused = 0
 

@@ -62,7 +62,7 @@ class _Relayed:
 
 
 class ClientConnections:
-    """Owned by the gateway."""
+    """Sends to a client by the name of its connection, direct or relayed. Owned by the gateway."""
 
     def __init__(self, host: Actor, transport: ServerTransport, process: Process, *, has_keys: bool) -> None:
         self._host = host

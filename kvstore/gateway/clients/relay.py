@@ -1,5 +1,8 @@
 """The relay: carries the channels of this node's clients to other nodes.
 
+A client may reach only some nodes, as behind a load balancer. So it multiplexes channels over the connection
+that it has, and this node is their proxy.
+
 Knows channels and the messages between gateways, and nothing of what a request says. The node at the far end
 treats a channel as a connection of its own, with the client's key and address (`connections.py`). So rights,
 authors, turns, limits and sessions need no rule here.

@@ -1,5 +1,8 @@
 """Who holds the watches of a node, and who may have another one.
 
+This is quota accounting for subscriptions. For each limit, the sum over all holders is what the node uses,
+because each topic is charged to exactly one of them.
+
 Bookkeeping only: knows topics, connections and users, and is told what a topic costs. A topic costs the node
 the same however many subscribe to it. So its oldest subscriber pays for it, and joining it is never refused.
 """

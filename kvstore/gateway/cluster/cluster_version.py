@@ -1,5 +1,8 @@
 """Finds out which cluster version all members know, and lets the leader raise the cluster to it.
 
+In a rolling upgrade, a new rule must not hold before every member can apply it. So the version is a feature
+gate in the log: the minimum over all members, which never falls.
+
 Knows the members and messages, and nothing of the rules. Nodes tell each other their versions whenever they
 connect. So the first leader of a new cluster knows them, and proposes the raise before any write.
 """

@@ -66,7 +66,7 @@ class MemberNews:
 
 
 class Peers:
-    """Owned by the gateway."""
+    """This node's connections to members and guests, and when each was heard last. Owned by the gateway."""
 
     def __init__(self, host: Actor, announce: Announce, is_removed: Callable[[str], bool]) -> None:
         self.own = announce

@@ -25,7 +25,7 @@ class ClusterTooOld(AssentError):
 
 
 class ReleaseCheck:
-    """Owned by the gateway."""
+    """The members that this node refuses for their release. Owned by the gateway."""
 
     def __init__(self) -> None:
         self._unlabelled: Counter[str] = Counter()

@@ -1,5 +1,8 @@
 """Finds the busiest paths from a sample of the requests.
 
+This is hot-key detection by adaptive sampling. Each sample carries the number of requests that it stands for,
+so the rates are estimates.
+
 Knows how a body begins; the time is passed in. A sample is kept as it came, and is decoded only when somebody
 asks. The more requests there are, the fewer of them are taken, so the cost and the memory are bounded.
 """

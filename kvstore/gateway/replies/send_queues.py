@@ -1,5 +1,8 @@
 """Bounds the bytes of small replies that wait for a connection. Knows connections, sizes and free memory.
 
+This is the protection against slow consumers that Redis calls an output buffer limit. Here the limit follows
+the free memory.
+
 No client confirms such replies, and ZeroMQ queues a thousand of them for each connection. A connection may
 leave a quarter of the free memory unread. So those that read nothing are refused long before the memory is
 used up, and a client that reads is served by a full node, too. `unread_replies.py` bounds the large replies.

@@ -1,4 +1,8 @@
-"""Sends a gateway's answers and refusals to its clients, and counts them."""
+"""Sends a gateway's answers and refusals to its clients, and counts them.
+
+A refusal in place of a write's answer says OUTCOME_UNKNOWN, because the write was applied. The client then
+repeats it, and its session gives the same result.
+"""
 
 from collections import Counter
 from collections.abc import Callable

@@ -1,5 +1,8 @@
 """Bounds the bytes of large replies that may wait in a queue for a client that does not read.
 
+This is flow control by a window of bytes, with cumulative acknowledgements as in TCP. A connection's only
+unconfirmed reply may have any size, so the window never blocks a reader for good.
+
 ZeroMQ bounds its queues in frames, and a frame may have megabytes. A client that reads large ranges therefore
 confirms in its requests which answers it has received. A client that confirms nothing gets only a bounded
 number of bytes. Pure bookkeeping: knows connections, request ids and sizes. `send_queues.py` bounds the small

@@ -1,1 +1,1 @@
-"""Requests that wait at a node, such as for a lock. Begin with `room.py`."""
+"""Long polls: requests that wait at a node, such as for a lock. Begin with `long_polling.py`."""

@@ -1,8 +1,9 @@
-"""Keeps a request about a lock's contender until it has its turn, its key is gone, or its time is up.
+"""The long poll of a lock's contender: it ends when its turn has come, its key is gone, or its time is up.
 
-Every answer is the result of an ordinary read TURN, a *look*, which checks the user's rights. A request joins
-its line before the first look, so no change falls between the two. Looks are local: a state that has the
-contender's key is no older than its claim, and a turn lasts as long as the key.
+Every answer is the result of an ordinary read, TURN or PLACE, which checks the user's rights. A request joins
+its line before the first read, so no change falls between the two. The reads are local: a state that has the
+contender's key is no older than its claim, and a turn lasts as long as the key. Only if this node lacks the
+claim is the read repeated as a linearizable one.
 """
 
 from collections.abc import Callable
@@ -35,7 +36,7 @@ class _LockWaiter(LongPoll, InternalRead):
     body: bytes
     name: bytes
     token: int
-    kind: int  # of its present or next look
+    kind: int  # of its present or next read
     sources: tuple[bytes, ...] = ()
 
     def on_result(self, result: bytes) -> None:
@@ -48,7 +49,7 @@ class _LockWaiter(LongPoll, InternalRead):
 
 @dataclass(slots=True)
 class _SingleRead(InternalRead):
-    """The only look of a request that has no room to wait, but may be the first of its line."""
+    """The only read of a request that has no room to wait, but may be the first of its line."""
 
     replies: Replies
     frame: PendingFrame
@@ -90,7 +91,7 @@ class LockWaiters(LongPolls[_LockWaiter]):
             self.take(frame if len(bodies) == 1 else frame.part(place, [body]), body, now)
 
     def take(self, frame: PendingFrame, body: bytes, now: float, kind: int = protocol.STALE_READ) -> None:
-        """Takes a frame with one request. `kind` is that of the first look."""
+        """Takes a frame with one request. `kind` is that of the first read."""
         read = decode_read(user_tag_and_body(body)[1])
         if isinstance(read, bytes):  # the error of a malformed body
             self._replies.answer(frame, 0, 1, read)
@@ -152,10 +153,10 @@ class LockWaiters(LongPolls[_LockWaiter]):
         self._begin_read(waiter.frame, waiter.body, waiter.kind, waiter, now)
 
     def _begin_read(
-        self, asked: PendingFrame, body: bytes, kind: int, look: InternalRead, now: float
+        self, asked: PendingFrame, body: bytes, kind: int, read: InternalRead, now: float
     ) -> None:
         end = now + TIMEOUT_SECONDS
-        frame = PendingFrame(asked.connection, 0, 1, 1, len(body), end, False, kind, now, asked.caller, look)
+        frame = PendingFrame(asked.connection, 0, 1, 1, len(body), end, False, kind, now, asked.caller, read)
         self._read(frame, [body], now)
 
     def _expire(self, waiter: _LockWaiter) -> None:

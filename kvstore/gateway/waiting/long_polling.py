@@ -1,8 +1,13 @@
-"""The deadlines, limits and fair turns of requests that wait at a node, for a change or for a lock.
+"""Long polling: keeps a request until it has something to tell, or its time is up.
 
-A waiter is either reading or resting. The watch hub wakes a resting waiter, which then reads again, so each
-read checks its user's rights anew. Only few read at a time, and tenants take turns. A resting waiter is no
-pending frame. What a waiter reads, and which result ends its wait, is left to the subclasses.
+A client that polled for a lock or a change would be late, or cause load. So its request waits here, and is
+either reading or resting. The watch hub wakes a resting waiter, which then reads again, so each read checks
+its user's rights anew. One change may wake thousands (a thundering herd). So only few read at a time, and
+tenants are served round robin.
+
+No wake-up is lost: one that comes during a read is noted, and leads to another read. A resting waiter is no
+pending frame, so this class has limits of its own. What a waiter reads, and which result ends its wait, is
+left to the subclasses.
 """
 
 from abc import ABC, abstractmethod
