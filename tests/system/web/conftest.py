@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.system.kvstore.http.conftest import world  # noqa: F401 - a fixture
 from tests.system.web.browser import PROGRAM
 from tests.system.web.login_site import Person, Site, login_site
 

@@ -1,5 +1,7 @@
 """The codec: what goes in comes out, and a stranger's bytes give messages or MalformedFrame, nothing else."""
 
+from __future__ import annotations  # noqa: TID251 - many programs still write it
+
 import enum
 import tracemalloc
 from dataclasses import dataclass

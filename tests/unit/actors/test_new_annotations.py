@@ -2,11 +2,14 @@
 
 import enum
 from dataclasses import dataclass
-lazy from collections.abc import Sequence
+from typing import TYPE_CHECKING  # noqa: TID251
 
 import pytest
 
 from actors import Codec
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 
 class Colour(enum.IntEnum):

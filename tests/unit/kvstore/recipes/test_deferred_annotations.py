@@ -1,7 +1,11 @@
 """Python evaluates annotations only on demand, so they may name what only a type checker imports."""
 
+from typing import TYPE_CHECKING  # noqa: TID251
+
 from kvstore.recipes.schedules.function import _takes_run
-lazy from assentd import Run
+
+if TYPE_CHECKING:
+    from assentd import Run
 
 
 def test_a_scheduled_function_gets_its_run():

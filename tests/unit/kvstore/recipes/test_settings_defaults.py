@@ -1,5 +1,7 @@
 """A key changes only the field that it names, and a blank value becomes no word."""
 
+from __future__ import annotations  # noqa: TID251 - many programs still write it
+
 from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 

@@ -1,5 +1,7 @@
 """From keys to fields: a key means what a variable of the environment means, and an import comes back."""
 
+from __future__ import annotations  # noqa: TID251 - many programs still write it
+
 import json
 import os
 from collections.abc import Sequence

@@ -1,8 +1,7 @@
 """Types as Python 3.15 writes them, and keys in another spelling."""
 
 from dataclasses import dataclass, field
-from typing import ClassVar, TypedDict
-lazy from ssl import SSLContext
+from typing import TYPE_CHECKING, ClassVar, TypedDict  # noqa: TID251
 
 import pydantic
 import pytest
@@ -12,6 +11,9 @@ from pydantic_settings import BaseSettings
 from kvstore.recipes.settings import _maker
 from kvstore.recipes.settings_errors import KeysConflict
 from kvstore.recipes.settings_fields import ModelInput
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
 
 type Maybe[T] = T | None
 type Same[T] = T

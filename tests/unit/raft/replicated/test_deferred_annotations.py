@@ -1,10 +1,12 @@
 """Python evaluates annotations only on demand, so they may name what only a type checker imports."""
 
-from typing import Annotated
-lazy from decimal import Context
+from typing import TYPE_CHECKING, Annotated  # noqa: TID251
 
 from raft import Replicated, command
 from raft.replicated.calls import Calls
+
+if TYPE_CHECKING:
+    from decimal import Context
 
 LIMIT = 10
 
