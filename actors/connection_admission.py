@@ -16,6 +16,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -138,39 +139,20 @@ class _ZapRequest(NamedTuple):
     address: str  # the host that it comes from
 
 
+@dataclass(slots=True, eq=False)
 class _LimitedPort:
     """One port; owned by the ConnectionLimit."""
 
-    __slots__ = (
-        "backlog",
-        "connections",
-        "excess",
-        "full_at",
-        "has_failed",
-        "keyed",
-        "monitor",
-        "name",
-        "origins",
-        "unasked",
-    )
-
-    def __init__(
-        self,
-        name: str,
-        monitor: Socket,
-        connections: ConnectionCounter,
-        keyed: KeyedConnections | None,
-    ) -> None:
-        self.name = name
-        self.monitor = monitor
-        self.connections = connections
-        self.keyed = keyed  # None: there are no keys
-        self.origins = ConnectionTracker()  # filled only without keys
-        self.excess: set[int] = set()  # descriptors of connections to cut
-        self.backlog: Backlog | None = None  # None: its unread bytes cannot be counted
-        self.unasked: set[int] = set()  # descriptors that were accepted since the last question
-        self.full_at = float("-inf")  # when a connection last found no room
-        self.has_failed = False  # the last report was of a handshake that failed
+    name: str
+    monitor: Socket
+    connections: ConnectionCounter
+    keyed: KeyedConnections | None  # None: there are no keys
+    origins: ConnectionTracker = field(default_factory=ConnectionTracker)  # filled only without keys
+    excess: set[int] = field(default_factory=set)  # descriptors of connections to cut
+    backlog: Backlog | None = None  # None: its unread bytes cannot be counted
+    unasked: set[int] = field(default_factory=set)  # descriptors that were accepted since the last question
+    full_at: float = float("-inf")  # when a connection last found no room
+    has_failed: bool = False  # the last report was of a handshake that failed
 
 
 class ConnectionLimit:

@@ -24,22 +24,14 @@ from kvstore.gateway.json.parsing import is_json
 from kvstore.gateway.json.requests import JsonRequests
 from kvstore.gateway.monitoring.status_requests import StatusRequests
 from kvstore.gateway.monitoring.usage_report import UsageReport
-from kvstore.gateway.pending_requests import (
-    PendingFrame,
-)
-from kvstore.gateway.refusals import (
-    NO_USERS,
-    SEVERAL_IN_ENVELOPE,
-    Cause,
-)
+from kvstore.gateway.pending_requests import PendingFrame
+from kvstore.gateway.refusals import NO_USERS, SEVERAL_IN_ENVELOPE, Cause
 from kvstore.gateway.replies.sender import OF_STORE, Replies
 from kvstore.gateway.replies.wrong_types import explained_frame
 from kvstore.gateway.waiting.locks import LockWaiters
 from kvstore.protocol.leases import OWNERLESS_GRANT
 from kvstore.protocol.users import user_tag_of_body
-from raft.actor_messages import (
-    Propose,
-)
+from raft.actor_messages import Propose
 
 _CHANGES = (protocol.WRITE, protocol.ADMIN)
 ALWAYS_ANSWERED = (protocol.STATUS, protocol.METRICS)  # answered even by a node that is out of service

@@ -2,9 +2,7 @@
 
 from typing import Final
 
-from actors import (
-    Codec,
-)
+from actors import Codec
 from kvstore.gateway.alarms.members_behind import BehindNotice
 from kvstore.gateway.alarms.memory_alarm import MemoryNotice
 from kvstore.gateway.alarms.space_alarm import CrowdedNotice, SpaceNotice

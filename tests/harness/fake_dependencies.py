@@ -17,6 +17,7 @@ from kvstore.node.vitals import Platform
 from kvstore.watch.hub import WatchHub
 
 ANNOUNCE = Announce("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3", 7)
+ALWAYS_OPEN = (lambda name: True), (lambda name: "")  # `is_open` and `address_of` of Watchers
 
 
 def simulated_platform(rng: Random, gauge=None) -> Platform:

@@ -7,6 +7,7 @@ whom the connection of an etcd proxy acts.
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
@@ -28,73 +29,46 @@ Counts = tuple[int, int, int, int, int]
 """Reads, writes, received bytes, sent bytes and refused requests."""
 
 
+@dataclass(slots=True, eq=False)
 class Tenant:
     """A user, or a connection without one. Each part of the gateway keeps its own fields here."""
 
-    __slots__ = (
-        "credit",
-        "in_flight",
-        "number",
-        "period",
-        "queue",
-        "rate_limiter",
-        "recent",
-        "renewals",
-        "request_work",
-        "title",
-        "unread_bytes",
-        "waiting_bytes",
-        "waiting_requests",
-    )
-
-    def __init__(self, number: int = 0, title: str = "") -> None:
-        self.number = number  # of the user; negative for a connection
-        self.title = title  # what messages call it
-        self.waiting_requests = self.waiting_bytes = 0  # of PendingFrames
-        self.unread_bytes = 0  # of UnreadReplies
-        self.rate_limiter: RateLimiter | None = None  # None: no operator has limited its rates
-        # Of FairQueue, which counts in work:
-        self.in_flight = 0  # proposed and not answered
-        self.queue: deque[tuple[int, list[bytes]]] | None = None  # tickets and bodies; None: nothing waits
-        self.credit = 0  # what it may still propose in its turn; may be negative
-        self.recent = 0  # offered; halved with each period
-        self.request_work = 0  # of one request beyond the usual; also halved
-        self.renewals = 0  # in this period
-        self.period = 0  # in which the last three were brought up to date
+    number: int = 0  # of the user; negative for a connection
+    title: str = ""  # what messages call it
+    waiting_requests: int = 0  # of PendingFrames
+    waiting_bytes: int = 0  # likewise
+    unread_bytes: int = 0  # of UnreadReplies
+    rate_limiter: RateLimiter | None = None  # None: no operator has limited its rates
+    # Of FairQueue, which counts in work:
+    in_flight: int = 0  # proposed and not answered
+    queue: deque[tuple[int, list[bytes]]] | None = None  # tickets and bodies; None: nothing waits
+    credit: int = 0  # its deficit counter: what it may still propose in its turn; may be negative
+    recent: int = 0  # offered; halved with each period
+    request_work: int = 0  # of one request beyond the usual; also halved
+    renewals: int = 0  # in this period
+    period: int = 0  # in which the last three were brought up to date
 
 
+@dataclass(slots=True, eq=False)
 class Caller:
     """The counts are those of the present period."""
 
-    __slots__ = (
-        "address",
-        "connection",
-        "is_acting",
-        "key",
-        "outflow",
-        "program",
-        "reads",
-        "received_bytes",
-        "refused",
-        "report",
-        "sent_bytes",
-        "tag",
-        "tenant",
-        "user",
-        "writes",
-    )
-
-    def __init__(self, tenant: Tenant, connection: bytes = b"", address: str = "") -> None:
-        self.tenant = tenant
-        self.connection = connection
-        self.address = address
-        self.tag = b""  # for its bodies; empty for root, and without keys
-        self.is_acting = False  # its connection has no user, and acts for one
-        self.user = self.key = ""  # names
-        self.program = Program()
-        self.outflow = Outflow()  # all callers of a connection share it; see `replies/send_queues.py`
-        self.report: tuple[float, list[ClientLoad], list[Bound]] | None = None  # of an etcd proxy, and when
-        self.reads = self.writes = self.received_bytes = self.sent_bytes = self.refused = 0
+    tenant: Tenant
+    connection: bytes = b""
+    address: str = ""
+    tag: bytes = b""  # for its bodies; empty for root, and without keys
+    is_acting: bool = False  # its connection has no user, and acts for one
+    user: str = ""  # the name
+    key: str = ""  # likewise
+    program: Program = field(default_factory=Program)
+    # All callers of a connection share it; see `replies/send_queues.py`.
+    outflow: Outflow = field(default_factory=Outflow)
+    report: tuple[float, list[ClientLoad], list[Bound]] | None = None  # of an etcd proxy, and when
+    reads: int = 0
+    writes: int = 0
+    received_bytes: int = 0
+    sent_bytes: int = 0
+    refused: int = 0
 
     @property
     def key_number(self) -> int:

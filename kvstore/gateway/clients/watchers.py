@@ -9,6 +9,7 @@ the same however many subscribe to it. So its oldest subscriber pays for it, and
 
 from collections import Counter
 from collections.abc import Callable, Container, Iterator, Mapping
+from dataclasses import dataclass, field
 from heapq import nlargest
 from itertools import filterfalse
 from typing import Final
@@ -42,29 +43,18 @@ class _Holder:
         self.watches = 0  # the topics of all its connections
 
 
+@dataclass(slots=True, eq=False)
 class Watcher:
     """One connection to the watch port."""
 
-    __slots__ = (
-        "address",
-        "holder",
-        "is_shared",
-        "key_number",
-        "name_topic",
-        "program",
-        "pulse_topic",
-        "topics",
-    )
-
-    def __init__(self, holder: _Holder, key_number: int, address: str) -> None:
-        self.holder = holder
-        self.key_number = key_number
-        self.address = address
-        self.program = Program()
-        self.name_topic = b""  # under which it hears why it is refused; empty: it has not named itself
-        self.topics: dict[bytes, None] = {}  # an ordered set
-        self.pulse_topic = b""  # empty: it has not asked for pulses
-        self.is_shared = False  # it has had several names, so it may be a relay for several subscribers
+    holder: _Holder
+    key_number: int
+    address: str
+    program: Program = field(default_factory=Program)
+    name_topic: bytes = b""  # under which it hears why it is refused; empty: it has not named itself
+    topics: dict[bytes, None] = field(default_factory=dict)  # an ordered set
+    pulse_topic: bytes = b""  # empty: it has not asked for pulses
+    is_shared: bool = False  # it has had several names, so it may be a relay for several subscribers
 
 
 class Watchers:
@@ -76,8 +66,8 @@ class Watchers:
         limits_of: Callable[[bytes], tuple[str, ...]],
         user_of: Callable[[int], tuple[int, str]] | None,
         watches_allowed: Callable[[int], int],
-        is_open: Callable[[bytes], bool] = lambda connection: True,
-        address_of: Callable[[bytes], str] = lambda connection: "",
+        is_open: Callable[[bytes], bool],
+        address_of: Callable[[bytes], str],
     ) -> None:
         """`limits_of` names the limits that a topic counts for, none if it is no watch. `user_of` returns the
         number and name of a key's user; None: there are no keys. `watches_allowed` returns a user's limit."""

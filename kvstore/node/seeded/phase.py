@@ -44,9 +44,10 @@ class WaitingPhase(WaitingActor):
         directory: SeededDirectory,
         world: SeedEnvironment,
         about: dict[str, object],
+        stop: Callable[[], None],
     ) -> None:
         super().__init__(settings, about)
-        self.stop: Callable[[], None] = lambda: None
+        self.stop = stop
         self._home = directory
         self._world = world
         self._neighbours = Neighbours(self, settings.advertised_peer, world.look_up)

@@ -6,6 +6,7 @@ successor's files. A mark on the data (`successor_mark.py`) never ends.
 """
 
 import logging
+from collections.abc import Callable
 from typing import NamedTuple
 
 from actors import Address
@@ -37,9 +38,10 @@ class Superseded(WaitingPhase):
         directory: SeededDirectory,
         world: SeedEnvironment,
         about: dict[str, object],
+        stop: Callable[[], None],
         replaced: Replaced,
     ) -> None:
-        super().__init__(settings, directory, world, about)
+        super().__init__(settings, directory, world, about, stop)
         self._is_marked, cluster_id = replaced.is_marked, replaced.cluster_id
         self._own = Hello(settings.name, settings.advertised_peer, State.REPLACED, cluster_id, has_seeds=True)
         self._reason = _reason(settings, replaced)

@@ -13,6 +13,7 @@ from kvstore.protocol.watch import decode_pulse, encode_pulse, stream_topic
 from kvstore.watch.hub import PULSE_BYTES
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from tests.harness.draws import draws
+from tests.harness.fake_dependencies import ALWAYS_OPEN
 from tests.unit.kvstore.watch.fed_hub import APP, ONE, Hub, message
 
 PULSE = b"\x00H12345678"
@@ -47,7 +48,7 @@ def test_pulses_are_small_and_name_each_stream_once() -> None:
 
 
 def test_a_stream_keeps_its_heartbeats_while_any_subscriber_needs_them() -> None:
-    watchers = Watchers(WATCH_LIMITS, limits_of, None, lambda user: 0)
+    watchers = Watchers(WATCH_LIMITS, limits_of, None, lambda user: 0, *ALWAYS_OPEN)
     large, small = watchers.watcher(b"large"), watchers.watcher(b"small")
     for watcher, topic in (large, APP), (large, ONE), (small, ONE):
         watchers.join(watcher, topic)
@@ -76,13 +77,15 @@ def test_only_the_largest_subscribers_get_pulses(
     bound: str, most: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watchers_module, bound, most)
-    watchers = Watchers(WATCH_LIMITS, limits_of, None, lambda user: 0)
+    watchers = Watchers(WATCH_LIMITS, limits_of, None, lambda user: 0, *ALWAYS_OPEN)
     _, large, middle = asking(watchers, b"a", 10), asking(watchers, b"b", 30), asking(watchers, b"c", 20)
     assert pulsed(watchers) == {large: 30, middle: 20}
 
 
 def test_no_pulses_go_to_a_connection_that_has_no_name_has_ended_or_has_withdrawn() -> None:
-    watchers = Watchers(WATCH_LIMITS, limits_of, None, lambda user: 0, lambda name: name != b"ended")
+    watchers = Watchers(
+        WATCH_LIMITS, limits_of, None, lambda user: 0, lambda name: name != b"ended", lambda name: ""
+    )
     *_, withdrawn, staying = (asking(watchers, name, 1) for name in (b"", b"ended", b"left", b"stays"))
     watchers.end(withdrawn)
     assert pulsed(watchers) == {staying: 1}

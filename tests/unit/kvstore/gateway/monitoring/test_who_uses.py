@@ -17,6 +17,7 @@ from kvstore.protocol.transaction_encoding import encode_list, read_transaction_
 from kvstore.protocol.users import user_tag_of
 from kvstore.protocol.watch import stream_topic
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
+from tests.harness.fake_dependencies import ALWAYS_OPEN
 
 
 def bodies_with(key: bytes) -> list[tuple[bytes, bool]]:
@@ -93,6 +94,7 @@ def test_a_watch_is_paid_for_by_its_oldest_subscriber_and_a_limit_counts_a_user_
         limits_of,
         lambda key: (key, f"user-{key}"),
         lambda user: allowed.get(user, 0),
+        *ALWAYS_OPEN,
     )
     first, second = (watchers.watcher(key.to_bytes(8, "big")) for key in (1, 2))
     topics = [stream_topic(b"/%d" % number, b"") for number in range(7)]
@@ -109,7 +111,7 @@ def test_a_watch_is_paid_for_by_its_oldest_subscriber_and_a_limit_counts_a_user_
 
 
 def test_a_user_gets_few_watches_of_very_long_keys() -> None:
-    watchers = Watchers(WATCH_LIMITS, limits_of, lambda key: (key, "web"), lambda user: 0)
+    watchers = Watchers(WATCH_LIMITS, limits_of, lambda key: (key, "web"), lambda user: 0, *ALWAYS_OPEN)
     watcher = watchers.watcher((1).to_bytes(8, "big"))
     refusals = [watchers.join(watcher, stream_topic(b"%04d" % number * 1000, b"")) for number in range(400)]
     assert 200 < refusals.count(None) < 400 and refusals[-1].kind == "watch_bytes"
