@@ -68,6 +68,7 @@ class Campaign:
             issue_certificate(name, node.host.address)
             node.start()
         deployment.balancer.start()
+        self.assent("cluster", "init")
         self.assent("health")
         self.assent("user", "add", USER, "--write", "/app")
         self.assent("user", "add", "backup", "--read-prefix", "")

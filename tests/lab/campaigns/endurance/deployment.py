@@ -21,7 +21,7 @@ from tests.lab.campaigns.endurance.outsiders import HTTP_PORT, USER
 from tests.lab.campaigns.endurance.program import CLOCK
 from tests.lab.campaigns.endurance.times import Times
 from tests.lab.files import write_whole
-from tests.lab.hosts import FOUNDS_UNASKED, Host, Lab
+from tests.lab.hosts import Host, Lab
 from tests.lab.processes import CLIENT_PORT, ETCD_PORT, WATCH_PORT, Supervised
 from tests.lab.world import NODES, PYTHON
 
@@ -80,7 +80,7 @@ class Deployment:
             --snapshot-interval-entries {times.count(6000, least=500)}
             --trailing-entries {times.count(1200, least=100)}
             --history-revisions {times.count(14_000, least=1500)}"""
-        command = [*FOUNDS_UNASKED, f"{CLOCK}={name}.clock", *ASSENT, "node", *flags.split()]
+        command = ["env", f"{CLOCK}={name}.clock", *ASSENT, "node", *flags.split()]
         return Supervised(host, [*command, "--data-dir", str(host.directory / "data")], Path(f"{name}.log"))
 
     def _archiver(self) -> Supervised:

@@ -23,7 +23,8 @@ def key_rotation(campaign: Campaign, random: Random) -> None:
     def changes(name: str) -> int:
         return campaign.deployment.nodes[name].log.read_text(errors="replace").count("keys_changed")
 
-    for _ in range(3):
+    # `doctor` has to warn of a rotation until its last step.
+    for truth in (Truth(wrong=("keys",)), Truth(wrong=("keys",)), WELL):
         before = {name: changes(name) for name in NODES}
         campaign.assent("keys", "rotate", *KEY_FILES, keys="")
         campaign.wait(
@@ -31,8 +32,8 @@ def key_rotation(campaign: Campaign, random: Random) -> None:
                 f"{name} has its old keys" for name in NODES if changes(name) == before[name]
             ]
         )
-        campaign.see_doctor_say(WELL)
-        campaign.hold(campaign.times.seconds(0.5), WELL)
+        campaign.see_doctor_say(truth)
+        campaign.hold(campaign.times.seconds(0.5), truth)
 
 
 def node_down(campaign: Campaign, random: Random) -> None:
