@@ -125,7 +125,11 @@ Reader = Callable[[Callable[[], Store], PastCounts, list[Any], int], Generator[N
 def range_in_steps(
     store_of: Callable[[], Store], counts: PastCounts, read: list[Any], reader: Reader | None = None
 ) -> Iterator[bytes | None]:
-    """Yields None after each step but the last, and then the result of `read`, which was checked."""
+    """Yields None after each step but the last, and then the result of `read`, which was checked.
+
+    `read[READ_REVISION]` must be the revision to read, or 0 for the current one. So an operation without that
+    argument pads `read`, as `usage.py` does. A `reader` takes the place of RANGE's own.
+    """
     revision, read_of = read[READ_REVISION], reader if reader is not None else read_as_of
     if reader is None:
         answer = _at_a_glance(store_of(), counts, read)

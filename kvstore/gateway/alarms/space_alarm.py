@@ -8,8 +8,8 @@ Knows operations, and takes the time as an argument; knows no files, connections
 
 Locks and the workers of queues go on within an allowance: see `claims.py`.
 
-Only new writes are refused. A retry of a write that was applied before the alarm still gets its result. The
-gateway decodes bodies only here, and only while the alarm is on.
+Only new writes are refused. A retry of a write that was applied before the alarm still gets its result.
+Writes are decoded here only while the alarm is on.
 """
 
 import logging

@@ -20,7 +20,7 @@ class LinkVerdict(Enum):
     KEEP = "keep"
     SLOW = "slow"  # keep it, but ask the other nodes who leads
     RECLAIM = "reclaim"  # send its pending calls elsewhere
-    DROP = "drop"  # do so, and close the connection as well
+    DROP = "drop"  # do so, and close the link. Its connection may still answer: see `suspected.py`
 
 
 class LinkHealth:
