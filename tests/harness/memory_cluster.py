@@ -122,6 +122,7 @@ class MemoryCluster:
                 lambda: self._waiting.add(name),
                 right=self.rights.get(self.storage_ids[name], Right.NEW),
                 keep_right=partial(self.rights.__setitem__, self.storage_ids[name]),
+                rejoin=lambda _: None,
             ),
             fence=self.fences[name],
             guard=guard,

@@ -215,7 +215,7 @@ class Cluster:
             members=self._founders if node.is_founder else {},
         )
         settings = settings_of(node.name, self._founders, self.swarm)
-        self._serve(node, settings, directory, bootstrap_of(directory, settings))
+        self._serve(node, settings, directory, bootstrap_of(directory, settings, lambda _: None))
 
     def _transport(self) -> NamingTransport:
         limits = replace(LIMITS, peer_frames=8, drain_frames=4) if self.swarm.tiny_queues else LIMITS

@@ -30,7 +30,7 @@ class SeedEnvironment(NamedTuple):
     restore: Restore
     rng: Random
     unix_time: Callable[[], float]
-    successor_of: SuccessorOf = lambda cluster_id, is_starting: ""
+    successor_of: SuccessorOf
     read_source: ReadSource | None = None  # without it, the founders do not compare their sources
     is_first_start: bool = False  # as in View
 

@@ -103,8 +103,10 @@ class ListedCluster(Cluster):
         ):
             directory = find_own_cluster.open_directory(settings, lambda: False)
         self._cluster_ids[node.name] = directory.founding.cluster_id
-        origin = find_own_cluster.bootstrap_of(directory, settings)
-        origin = replace(origin, hosts=hosts, rejoin=partial(self._rejoins.__setitem__, node.name))
+        origin = find_own_cluster.bootstrap_of(
+            directory, settings, partial(self._rejoins.__setitem__, node.name)
+        )
+        origin = replace(origin, hosts=hosts)
         self._serve(node, settings, directory, origin)
 
     def _discard(self, node: SimulatedNode) -> None:

@@ -56,7 +56,11 @@ class Machine:
         self._clock = NodeClock(schedule, self.rng.uniform(0, 1000), 1 + self.rng.uniform(-0.02, 0.02))
         self._unix_time = lambda: DATE + world.days * 86_400 + schedule.now
         around = SeedEnvironment(
-            lambda _: world.look_up(self), lambda *what: world.restore(self, *what), self.rng, self._unix_time
+            lambda _: world.look_up(self),
+            lambda *what: world.restore(self, *what),
+            self.rng,
+            self._unix_time,
+            lambda *_: "",
         )
         self._loop = RunLoop(self.settings, self.disk, around)
         self._guarded(self._begin_life)
@@ -101,7 +105,7 @@ class Machine:
         self.wake()
 
     def _serving(self, directory: DataDirectory, transport) -> System:
-        found = bootstrap_of(directory, self.settings)
+        found = bootstrap_of(directory, self.settings, self._loop.rejoin)
         seeding = self._loop.seeding()
         return build_system(
             self.settings,
@@ -110,7 +114,7 @@ class Machine:
             clock=self._clock,
             rng=(rng := Random(self.rng.getrandbits(64))),
             platform=simulated_platform(rng),
-            bootstrap=replace(found, seeding=seeding, rejoin=self._loop.rejoin),
+            bootstrap=replace(found, seeding=seeding),
             fence=directory.fence(),
             unix_time=self._unix_time,
         )

@@ -175,7 +175,7 @@ class SeededCluster(Cluster):
             return
         era = node.era = self._era(int(directory.identity.cluster_id, 16))
         settings = self._settings(node, era.number)
-        origin = bootstrap_of(directory, settings)
+        origin = bootstrap_of(directory, settings, lambda _: None)
         node.storage_id, node.watcher = origin.storage_id, era.oracles
         if node.disk.data != (data := Data(era, node.storage_id)):
             node.disk.data = data

@@ -129,7 +129,7 @@ def test_a_node_starts_in_it_as_usual(tmp_path: Path, file: Path) -> None:
     settings = load_settings(flags, {})
     directory = open_directory(settings, lambda: False)
     assert directory is not None
-    origin = bootstrap_of(directory, settings)
+    origin = bootstrap_of(directory, settings, lambda _: None)
     assert origin.cluster_id not in (derive_cluster_id(settings.cluster), 0xFF) and origin.storage_id
     log = directory.open_log()
     recovered = log.load()

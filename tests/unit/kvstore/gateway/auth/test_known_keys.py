@@ -23,7 +23,7 @@ class Node:
     """The applier of a node with keys, by itself."""
 
     def __init__(self, *, has_guard: bool = True, audited_index: int = 0) -> None:
-        self.machine = StoreMachine(WatchHub(1))
+        self.machine = StoreMachine(WatchHub(1), is_audited=has_guard)
         judge_again = self.judge_again if has_guard else None
         applier = lone_applier(self.machine, judge_again=judge_again, audited_index=audited_index)
         self.around = Surroundings(applier)
