@@ -115,6 +115,7 @@ if TYPE_CHECKING:
 
 else:
     AnyClient = TypeVar("AnyClient", covariant=True)
+    CarryOut = Run
 
     def _unchanged(method):
         return method

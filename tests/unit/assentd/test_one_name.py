@@ -1,5 +1,6 @@
 """`from assentd import …` has all that programs use, and loads only what is asked for."""
 
+import os
 import subprocess
 import sys
 
@@ -77,3 +78,13 @@ def test_each_name_of_the_client_can_be_imported_and_is_listed():
 
     assert all(getattr(kvstore.client, name) for name in kvstore.client.__all__)
     assert set(kvstore.client.__all__) <= set(dir(kvstore.client))
+
+
+def test_the_pytest_plugin_loads_nothing_that_a_project_may_have_a_namesake_of(tmp_path):
+    """pytest looks at each name of a plugin, and at the annotations of its fixtures."""
+    check = "assert not {'actors', 'kvstore', 'raft', 'zmq'} & set(sys.modules)"
+    (tmp_path / "test_it.py").write_text(f"import sys\ndef test_it(): {check}")
+    command = [sys.executable, "-m", "pytest", "-p", "assentd.pytest_plugin"]
+    variables = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    ended = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=60)
+    assert ended.returncode == 0, ended.stdout

@@ -1,5 +1,6 @@
 """snapshot schedule: what is kept, what a failure leaves, and what a monitor and the exit code tell."""
 
+import gc
 import os
 import signal
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from kvstore.cli import cli, exit_codes
 from kvstore.cli.admin import snapshot_schedule
 from kvstore.cli.admin.snapshot_folder import LAST_GOOD_NAME, UNTRIED_NAME, SnapshotFolder
 from kvstore.errors import Unreachable
+from kvstore.state_machine.state_machine import StoreMachine
 from raft.core.entries import SnapshotMeta
 from raft.disk.snapshot_files import SnapshotHeader
 from raft.storage import StorageError, StorageFailed
@@ -125,6 +127,21 @@ def test_two_commands_do_not_share_a_folder(tmp_path: Path) -> None:
         second.__enter__()
     with second:
         pass
+
+
+def test_no_store_of_a_trial_stays_in_memory(tmp_path: Path) -> None:
+    def stores():
+        return sum(type(each) is StoreMachine for each in gc.get_objects())
+
+    with SnapshotFolder(tmp_path, Rotation(1, 0, 0)) as folder:
+        gc.collect()
+        gc.disable()
+        try:
+            before = stores()
+            folder.take(save, BEGIN)
+            assert stores() == before
+        finally:
+            gc.enable()
 
 
 def test_a_disk_without_room_for_the_trial_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
