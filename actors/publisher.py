@@ -55,7 +55,7 @@ class Publisher:
         self._descriptor = sockets.descriptor(socket)
         self._signal = select.poll()
         self._signal.register(self._descriptor, select.POLLIN)
-        self._send_wait_budget = PATIENCE_SECONDS  # what is left of it in this turn
+        self._patience_seconds = PATIENCE_SECONDS  # what is left of it in this turn
         self._for_room = SendWaitBudget()
         self._was_used = False  # in this turn
         self.is_away = False  # the thread has the socket, and the loop has gone on
@@ -100,7 +100,7 @@ class Publisher:
             return False
         has_frames = self._is_free() and bool(int(self._socket.get(EVENTS)) & POLLIN)
         self.is_jammed &= self.is_away or has_frames
-        self._was_used, self._send_wait_budget = self.is_away or self.is_jammed, PATIENCE_SECONDS
+        self._was_used, self._patience_seconds = self.is_away or self.is_jammed, PATIENCE_SECONDS
         return has_frames
 
     def notices_jam(self, now: float) -> bool:
@@ -146,12 +146,12 @@ class Publisher:
         began = time.monotonic()
         self._orders.put(True)
         try:
-            _check(self._results.get(timeout=max(0.0, self._send_wait_budget)))
+            _check(self._results.get(timeout=max(0.0, self._patience_seconds)))
         except Empty:
             self.is_away, self._jam_due = True, self._jam_due or began + JAM_SECONDS
             self._poller.modify(self._descriptor, 0)  # its signal would wake the loop again and again
             self._wake()  # the thread may have ended just before it could see `is_away`
-        self._send_wait_budget -= time.monotonic() - began
+        self._patience_seconds -= time.monotonic() - began
         return not self.is_away
 
     def _send_parts(self, parts: list[bytes]) -> bool:
