@@ -125,8 +125,9 @@ def test_turns_that_are_given_back_do_not_pass_for_a_step_of_the_date():
     assert third not in [callers.ask() for _ in range(3)]
 
 
-def test_a_backlog_longer_than_the_value_does_not_pass_for_a_step_of_the_date():
-    log = RecipeLog()
+@pytest.mark.parametrize("version", [6, 7])
+def test_a_backlog_longer_than_the_value_does_not_pass_for_a_step_of_the_date(version):
+    log = RecipeLog(version)
     log.put(b"/r", b" ".join([b"-1", *(b"%d" % (log.now_ms + 1000 * turn) for turn in range(2000))]))
     waits = [log.do(rate(wait_ms=FOREVER_MS))[1] for _ in range(5)]
     assert waits == [*range(2_000_000, 2_005_000, 1000)]
