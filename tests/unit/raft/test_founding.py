@@ -162,6 +162,7 @@ def test_a_wiped_replica_elects_nobody_and_is_renewed_under_its_name(make):
     assert {*world.totals().values()} == {7}
 
 
+@pytest.mark.usefixtures("hasty")
 def test_replicas_that_have_heard_of_a_cluster_found_none_even_after_a_restart(make):
     world = make("n1", "n1")
     world.add(5)
@@ -228,6 +229,7 @@ def test_a_founder_that_was_answered_may_be_added_and_the_answer_leaves_no_conne
     assert world.run_until(lambda: not system._called, seconds=2 * STRANGER_SECONDS)
 
 
+@pytest.mark.usefixtures("hasty")
 def test_a_member_answers_founders_whose_names_it_knows_with_other_directories(make):
     world = make()
     world.add(5)
