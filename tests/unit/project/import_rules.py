@@ -410,7 +410,8 @@ TABLE = {
         ANYTHING | {"psutil"},
     ),
     "assentd/pytest_plugin.py": Room(
-        ("assentd",), PURE | {"asyncio", "os", "pathlib", "pytest", "sys", "tempfile", "warnings"}
+        ("assentd",),
+        PURE | {"asyncio", "os", "pathlib", "__future__", "pytest", "sys", "tempfile", "warnings"},
     ),
     "assentd/namesakes.py": Room((), PURE | {"builtins", "importlib", "os", "sys"}),
     "assentd/django": Room(
