@@ -5,7 +5,7 @@ Bodies pass as bytes, so a new read or write of the store needs no change here, 
 
 - `dispatcher.py` decodes frames, and `pending_requests.py` keeps them until they are answered.
 - `admission/` limits the load that comes in, and `replies/` the answers that wait to go out.
-- `clients/` knows who is connected, and `auth/` what they may do.
+- `clients/` tracks the connected clients, and `auth/` checks their rights.
 - `waiting/` keeps long polls, and `json/` translates the JSON protocol.
 - `cluster/` talks to the other gateways, and serves operators.
 - `alarms/` and `monitoring/` report on the node.

@@ -1,1 +1,1 @@
-"""Who is connected, directly or through a relay, and what each uses. Begin with `callers.py`."""
+"""The connected clients, direct or relayed, and their resource usage. Begin with `callers.py`."""

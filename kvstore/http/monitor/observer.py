@@ -286,7 +286,7 @@ def _identity(happening: Happening) -> tuple[str, ...]:
 
 
 def present_happenings(nodes: Sequence[SeenNode], now: float) -> Iterator[Happening]:
-    """Yields who leads, who is silent, and which alarms there are."""
+    """Yields the leader, the silent nodes and the active alarms."""
     heard = [node.status for node in nodes if node.status and is_heard(node, now)]
     led = max((status for status in heard if status.leader), key=lambda status: status.term, default=None)
     if led is not None and led.leader is not None:

@@ -1,7 +1,7 @@
 """Which node gets a call, and how the client finds the leader (dissertation 6.2). No clock, and no socket.
 
 Only the leader takes writes, any node may become it, and a client may know just one endpoint. So the client
-caches who leads, and corrects that cache from what nodes say. A *link* is its way to one endpoint. A *probe*
+caches the leader, and corrects that cache from what nodes say. A *link* is its way to one endpoint. A *probe*
 is a request for a node's STATUS, whose answer names the cluster, the term, the leader and the members. A
 connection's first such answer is the node's *greeting*.
 
