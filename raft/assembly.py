@@ -34,7 +34,7 @@ from raft.proposer.forwarded_changes import ChangeForwarder
 from raft.proposer.proposer_actor import ProposerActor
 from raft.proposer.replica_settings import ReplicaSettings
 from raft.replication.introductions import IntroducingReplication
-from raft.replication.meetings import Home
+from raft.replication.meetings import IN_MEMORY, home_of_replica
 from raft.state_machine import StateMachine
 from raft.storage import Storage
 
@@ -192,10 +192,9 @@ class Assembly:
         machine, settings, directory = self.plan.machine, self.plan.settings, self.directory
         fence: Fence = directory.fence() if directory else MemoryFence()
         withdraw_behind(fence, core)
-        timeout, cluster_id = settings.election_timeout_seconds, settings.cluster_id
-        home = (
-            Home(timeout, directory.keep_right, cluster_id=cluster_id, awaits_all=True) if directory else None
-        )
+        timeout, home = settings.election_timeout_seconds, IN_MEMORY
+        if directory:
+            home = home_of_replica(timeout, directory.keep_right, settings.cluster_id, awaits_all=True)
         if journal is None or not isinstance(machine, Guarded):
             applier = ReplicaApplier(machine, fence, session_name, settings.heartbeat_interval_seconds)
             return applier, IntroducingReplication(core, self.storage, home=home)

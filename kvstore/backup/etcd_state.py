@@ -54,7 +54,6 @@ from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.state_machine.users import MAX_RIGHTS, Users, size_of
 from kvstore.store.build_from_snapshot import StoreBuilder
 from kvstore.store.store import Store
-from kvstore.watch.hub import WatchHub
 from raft.storage import CorruptSnapshot
 
 _BATCH_RECORDS: Final = 1024
@@ -89,7 +88,7 @@ def machine_of(content: EtcdContent, file: Path, quota_bytes: int = 0) -> StoreM
     if accounts or content.must_log_in:
         users.revision, users.must_log_in = index, content.must_log_in
     state = State(_store(content), users, sessions, _leases(content, index), History(users, sessions), index)
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     machine._take_over(state)
     return machine
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION, CorruptState, UnknownState
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.core.crc import crc32
 from raft.core.entries import Index, SnapshotMeta
 from raft.disk.file_system import FailStop, Files
@@ -108,7 +107,7 @@ def restored_in_memory(
     later_remedy: str = READ_WITH_A_LATER_VERSION,
 ) -> StoreMachine:
     """Return a new store with the content of the snapshot. Raises UnusableSnapshot and UnknownContent."""
-    machine, meta = StoreMachine(WatchHub(1)), reader.meta
+    machine, meta = StoreMachine.offline(), reader.meta
     starts = range(0, meta.size_bytes, _SLICE_BYTES)
     restore = CheckedRestore(machine, file, meta.index, remedy=remedy, later_remedy=later_remedy)
     restore_all(restore, (reader.read(start, _SLICE_BYTES) for start in starts))

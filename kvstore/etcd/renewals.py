@@ -29,7 +29,7 @@ _Batch = list[tuple[int, Renewed]]
 class Renewals:
     """Owned by the proxy. Its streams bound how many renewals are open."""
 
-    def __init__(self, timeout_seconds: Callable[[], float | None] = lambda: None) -> None:
+    def __init__(self, timeout_seconds: Callable[[], float | None]) -> None:
         """`timeout_seconds` gives the timeout of a request while the cluster is slow, and None otherwise."""
         self._timeout_seconds = timeout_seconds
         self._by_user: dict[int, _OfUser] = {}  # those with a request at the cluster

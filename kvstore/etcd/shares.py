@@ -39,9 +39,7 @@ Callback = Callable[[Call], None]
 class Shares:
     """Owned by the proxy."""
 
-    def __init__(
-        self, client: AsyncClient, has_memory: Callable[[int], bool] = lambda size_bytes: True
-    ) -> None:
+    def __init__(self, client: AsyncClient, has_memory: Callable[[int], bool]) -> None:
         """`has_memory` tells whether a large answer of a read may be kept. If not, it is read again later."""
         self.has_memory = has_memory
         self.send = client.lowlevel.submit

@@ -12,10 +12,10 @@ from kvstore.gateway.pending_requests import PendingFrames
 
 
 class SharedState:
-    """One per node."""
+    """One per node. It is also the Host of the watch hub."""
 
     def __init__(self, node: str, now: Callable[[], float], *, quota_bytes: int) -> None:
-        self.node, self._now = node, now
+        self.node, self.now = node, now
         self.pending = PendingFrames()
         self.space_alarm = SpaceAlarm(node, quota_bytes)
         self.own_lag = OwnLag()
@@ -28,4 +28,4 @@ class SharedState:
 
     def is_behind(self) -> bool:
         """Tells whether this node lags, by its own finding or by the leader's."""
-        return self.own_lag.is_behind or self.node in self.members_behind.names(self._now())
+        return self.own_lag.is_behind or self.node in self.members_behind.names(self.now())

@@ -39,7 +39,7 @@ class Platform(NamedTuple):
 
 
 class ProcessMonitor:
-    """Implements the gateway's Process."""
+    """Implements the gateway's Process, and the Owner of a Headroom."""
 
     def __init__(
         self,
@@ -54,7 +54,13 @@ class ProcessMonitor:
         self._applier, self._guard = applier, guard
         self._gauge, self._random_bytes, _, self.proxy_down_seconds = platform
         # It ignores --memory-mib, so a store that has outgrown that limit can still be listed and saved.
-        self._headroom = Headroom(NODE_FLOOR_BYTES, is_returned_in_steps=applier.returns_memory_in_steps)
+        self._headroom = Headroom(NODE_FLOOR_BYTES, self)
+
+    def free_spare_memory(self) -> bool:
+        return not self._applier.returns_memory_in_steps()  # one malloc_trim() would then take too long
+
+    def want_tidy(self) -> None:
+        """Does nothing, because the gateway calls memory_use() at each check of its alarms."""
 
     def status(self) -> dict[str, object]:
         return {

@@ -244,7 +244,7 @@ class ApplierActor(Actor):
             for node in self._state_check.audience:
                 self.send(Address(node, self.name), report)
         self._snapshots.drop_outdated(self.applied_index)
-        self._publish(self._announcer.heartbeats(now))
+        self._publish(self._heartbeats(now))
         self._keep_house(now)
         self._tidy_some()
         if self._size is not None and (size := StateSize(self._size(), self._items())) != self._told_size:
@@ -253,6 +253,9 @@ class ApplierActor(Actor):
         if (suspects := self._state_check.suspects()) != self._told_suspects:
             self._told_suspects = suspects
             self.send_local("gateway", StatesDiffer(suspects))
+
+    def _heartbeats(self, now: float) -> list[Frame]:
+        return self._announcer.heartbeats(now)
 
     def _items(self) -> int:
         """Returns the number of keys and leases for StateSize. A subclass that counts them overrides this."""

@@ -37,11 +37,12 @@ MAX_CALLS: Final = 16  # connections to founders at one time; the others ask aga
 class Home(NamedTuple):
     """What the program around the core provides. In the remedies, {name} is this node's name."""
 
-    election_timeout_seconds: float = 0.0
-    keep_right: Callable[[Right], None] = lambda right: None  # durably
-    forget_founders: Callable[[], None] = lambda: None  # durably: this node waits to be added
+    election_timeout_seconds: float
+    keep_right: Callable[[Right], None]  # durably
+    forget_founders: Callable[[], None]  # durably: this node waits to be added
     # A displaced node has got its place in the cluster with this id, and is to begin again without data.
-    rejoin: Callable[[int], None] = lambda cluster_id: None
+    rejoin: Callable[[int], None]
+    endpoint_in: Callable[[str], str]  # the endpoint in an address of a configuration
     if_disk_lost: str = (
         "start {name} on the directory that it had. If that is lost, call renew({name!r}) at "
         "the leader or a member that forwards, and this replica gets all data from the others. "
@@ -61,9 +62,20 @@ class Home(NamedTuple):
         "directories"
     )
     cluster_id: int = 0
-    endpoint_in: Callable[[str], str] = lambda address: address  # of a configuration
     # Founders also wait for members that they have never reached: the only one with data may be down.
     awaits_all: bool = False
+
+
+def home_of_replica(
+    timeout_seconds: float, keep_right: Callable[[Right], None], cluster_id: int, *, awaits_all: bool
+) -> Home:
+    """A replica of the library never gives up its founders or its directory, and its addresses are plain."""
+    home = Home(timeout_seconds, keep_right, lambda: None, lambda _: None, str)
+    return home._replace(cluster_id=cluster_id, awaits_all=awaits_all)
+
+
+IN_MEMORY: Final = home_of_replica(0.0, lambda _: None, 0, awaits_all=False)
+"""For a core without a data directory, which has nothing to keep."""
 
 
 class _Stranger(NamedTuple):

@@ -15,6 +15,7 @@ from kvstore.node.memory_policy import MemoryPolicy
 from kvstore.node.store_applier import StoreApplier
 from kvstore.node.vitals import Platform
 from kvstore.watch.hub import WatchHub
+from tests.harness.watch_host import FakeHost
 
 ANNOUNCE = Announce("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3", 7)
 ALWAYS_OPEN = (lambda name: True), (lambda name: "")  # `is_open` and `address_of` of Watchers
@@ -44,7 +45,7 @@ def lone_gateway(*, guard=None, **settings) -> GatewayActor:
         gateway.send_frame(port, connection, payload)
         return lambda: True
 
-    hub, transport = WatchHub(1), _transport()
+    hub, transport = WatchHub(1, FakeHost()), _transport()
     transport.send_tracked = send_tracked
     applier = SimpleNamespace(
         watchers=(),
@@ -104,5 +105,5 @@ def lone_applier(machine, *, snapshots=Path(), judge_again=None, audited_index=0
         watch_id=0,
         snapshot_interval=0,
     )
-    machine.watch_hub.clock = now
+    machine.watch_hub._host = shared
     return applier

@@ -15,7 +15,7 @@ from kvstore.node.config.settings import NodeSettings
 from kvstore.node.connection_permissions import NodeGuard
 from kvstore.node.find_own_cluster import Bootstrap
 from kvstore.node.node import LIMITS
-from kvstore.node.wiring import build_system
+from kvstore.node.wiring import build_node
 from kvstore.protocol import Refusal, Results
 from kvstore.protocol.admin import AdminRequest, Membership, decode_membership, encode_admin
 from kvstore.system.key_files import ClusterKeys
@@ -105,7 +105,7 @@ class MemoryCluster:
         members = {} if name in self._waiting else self._cluster
         settings = settings_of(name, members, priority=self._priorities.get(name, 1), **self._changes)
         guard = None if self._keys is None else NodeGuard(self._keys)
-        self.systems[name] = build_system(
+        self.systems[name], _ = build_node(
             replace(settings, peer=self.peers[name]),
             self.disks[name],
             transport=self.network.transport(LIMITS, guard),

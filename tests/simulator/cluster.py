@@ -20,7 +20,7 @@ from kvstore.node.config.settings import NodeSettings
 from kvstore.node.find_own_cluster import Bootstrap, bootstrap_of
 from kvstore.node.node import LIMITS
 from kvstore.node.store_applier import StoreApplier
-from kvstore.node.wiring import build_system
+from kvstore.node.wiring import build_node
 from kvstore.protocol.admin import join_address
 from kvstore.state_machine.state_machine import StoreMachine
 from raft.applier.fingerprint_schedule import StateCheck
@@ -233,7 +233,7 @@ class Cluster:
         transport, guard = self._transport(), SimulatedGuard() if swarm.has_users else None
         if guard is not None:
             transport = self.network.memory.transport(transport.limits, guard)
-        node.system = build_system(
+        node.system, applier = build_node(
             settings,
             cast(Storage, WatchedStorage(storage, node, node.watcher)),
             transport=transport,
@@ -246,9 +246,8 @@ class Cluster:
             guard=guard,
         )
         actors = {name: cell.actor for name, cell in node.system._by_name.items()}
-        gateway, replication, applier = actors["gateway"], actors["replication"], actors["applier"]
-        assert isinstance(gateway, GatewayActor) and isinstance(applier, StoreApplier)
-        assert isinstance(replication, ReplicationActor)
+        gateway, replication = actors["gateway"], actors["replication"]
+        assert isinstance(gateway, GatewayActor) and isinstance(replication, ReplicationActor)
         node.core, node.applier, node.gateway = replication._core, applier, gateway
         node.core.config = bounds_of(node.core.config, swarm)
         node.witness = Witness(self.ledger, node.data, node.core, self.trace)

@@ -8,7 +8,7 @@ import pytest
 from kvstore.client.engine.watching.decoder import StreamDecoder
 from kvstore.client.engine.watching.watch import Subscriber
 from kvstore.protocol.watch import StreamHeader, decode_pulse
-from kvstore.watch.hub import Frame, WatchHub
+from kvstore.watch.hub import Audience, Frame, WatchHub
 from kvstore.watch.streams import Stream
 from tests.simulator.run import first_failure, passed
 
@@ -19,8 +19,8 @@ MAX_SEEDS = 30
 def pulses_that_overtake_held_events(patch: pytest.MonkeyPatch) -> None:
     heartbeats, release = WatchHub.heartbeats, WatchHub._release
 
-    def hasty(hub: WatchHub, now_seconds: float) -> list[Frame]:
-        pulsed = {topic for _, topics in hub.pulsed_topics() for topic in topics}
+    def hasty(hub: WatchHub, now_seconds: float, *audience: Audience) -> list[Frame]:
+        pulsed = {topic for each in audience for _, topics in each.pulsed for topic in topics}
 
         def release_unless_pulsed(stream: Stream) -> None:
             if stream.topic not in pulsed:
@@ -28,7 +28,7 @@ def pulses_that_overtake_held_events(patch: pytest.MonkeyPatch) -> None:
 
         with patch.context() as meanwhile:
             meanwhile.setattr(hub, "_release", release_unless_pulsed)
-            return heartbeats(hub, now_seconds)
+            return heartbeats(hub, now_seconds, *audience)
 
     patch.setattr(WatchHub, "heartbeats", hasty)
 

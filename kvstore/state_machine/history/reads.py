@@ -56,7 +56,7 @@ _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 class Past:
     """The store and its history. A long read asks for it again at each step: a snapshot may replace both."""
 
-    def __init__(self, store: Store, history: History, now_ms: Callable[[], int] = lambda: 0) -> None:
+    def __init__(self, store: Store, history: History, now_ms: Callable[[], int]) -> None:
         self.store, self.stamps, self.kept = store, history.stamps, history.kept
         self._history, self._now_ms = history, now_ms
         self.floor = max(store.oldest_revision, FIRST_REVISION)  # of the store's own history

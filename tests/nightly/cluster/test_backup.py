@@ -14,7 +14,6 @@ from kvstore.backup.backup_file import reading
 from kvstore.cli import exit_codes
 from kvstore.client import Client, ClusterMismatch, Compacted, KeyValue
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.harness.waiting import wait_for
@@ -24,7 +23,7 @@ from tests.system.cluster.growing import GrowingCluster, Writing
 
 def content_of(file: Path) -> dict[bytes, KeyValue]:
     """What is in a snapshot file, by way of a state machine of its own."""
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     with reading(file) as reader:
         restore_all(machine, [reader.read(0, reader.meta.size_bytes)])
     found: dict[bytes, KeyValue] = {}

@@ -18,7 +18,6 @@ from kvstore import protocol
 from kvstore.node import find_own_cluster
 from kvstore.node.config.settings import NodeSettings
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.actor_messages import ChangeConfiguration
 from raft.changes import Verb
 from raft.disk.data_directory import DataDirectory, read_founding
@@ -169,4 +168,4 @@ class ListedCluster(Cluster):
         return {key: value for key, value, *_ in node.machine.inner.store.range(b"\0", b"\0").records}
 
     def new_machine(self) -> StoreMachine:
-        return StoreMachine(WatchHub(1))
+        return StoreMachine.offline()

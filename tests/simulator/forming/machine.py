@@ -12,7 +12,7 @@ from kvstore.node.message_tags import make_codec
 from kvstore.node.node import LIMITS
 from kvstore.node.seeded.phase import SeedEnvironment
 from kvstore.node.seeded.run_loop import RunLoop
-from kvstore.node.wiring import build_system
+from kvstore.node.wiring import build_node
 from raft.disk.data_directory import DataDirectory
 from raft.storage import StorageError, StorageFailed
 from tests.harness.fake_dependencies import simulated_platform
@@ -96,18 +96,18 @@ class Machine:
                     self.settings, transport, self._clock, make_codec(), {}
                 )
             else:
-                self.system = self._serving(directory, transport)
-                self._loop.stop = self.system.stop
+                self.system, applier = self._serving(directory, transport)
+                self._loop.begin_serving(self.system, applier)
         except StorageFailed:
             raise
         except StorageError as error:
             self._end_life(error)
         self.wake()
 
-    def _serving(self, directory: DataDirectory, transport) -> System:
+    def _serving(self, directory: DataDirectory, transport):
         found = bootstrap_of(directory, self.settings, self._loop.rejoin)
         seeding = self._loop.seeding()
-        return build_system(
+        return build_node(
             self.settings,
             directory.open_log(segment_bytes=SEGMENT_BYTES),
             transport=transport,

@@ -12,7 +12,6 @@ from kvstore.archive.restore import snapshot_of
 from kvstore.node.config.settings import NodeSettings
 from kvstore.protocol.admin import AdminRequest, Initialise, WantVoters, encode_admin
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft import Configuration
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.state_machine import restore_all
@@ -189,7 +188,7 @@ class SimulatedWorld(World):
                 result.set_result(False if machine.settings.allow_empty_source else "the source is empty")
                 return
             content, old_id, term = self._archive
-            store = StoreMachine(WatchHub(1))
+            store = StoreMachine.offline()
             restore_all(store, content)
             store.await_bump()
             meta, content = snapshot_of(

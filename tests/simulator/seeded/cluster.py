@@ -182,7 +182,7 @@ class SeededCluster(Cluster):
             self.trace.say(node.name, "joined", f"cluster {era.number} as {node.storage_id:x}")
         seeded = replace(origin, forget_members=directory.forget_members, seeding=node.loop.seeding())
         self._serve(node, settings, directory, seeded)
-        node.loop.stop = node.system.stop
+        node.loop.begin_serving(node.system, node.applier)
 
     def _step(self, node: SeededNode) -> None:
         error = None

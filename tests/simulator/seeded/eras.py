@@ -12,7 +12,6 @@ from kvstore.archive.replay import Rebuilt
 from kvstore.node.config.settings import NodeSettings
 from kvstore.node.seeded import first_state
 from kvstore.state_machine.state_machine import CLUSTER_VERSION, StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft import Configuration
 from raft.disk.file_system import Files
 from raft.state_machine import restore_all
@@ -107,7 +106,7 @@ class Archive:
         if self._saved is None:
             return False
         old, term, content = self._saved
-        machine = StoreMachine(WatchHub(1))
+        machine = StoreMachine.offline()
         restore_all(machine, content)
         era.restored_from = old
         era.oracles.begin_from(old.oracles, machine.applied_index, node, storage_id)

@@ -18,7 +18,7 @@ from raft.disk.data_directory import DataDirectory
 from raft.disk.directory_from_snapshot import restore_directory
 from raft.rehearsal import Rehearsal
 from raft.replica import Replica, ReplicaSettings, recover
-from raft.replication.meetings import REPEAT_SECONDS, STRANGER_SECONDS, Home, Meetings
+from raft.replication.meetings import REPEAT_SECONDS, STRANGER_SECONDS, Meetings, home_of_replica
 
 
 class World(Rehearsal):
@@ -77,7 +77,9 @@ class World(Rehearsal):
 @pytest.fixture
 def hasty(monkeypatch):
     """Founders leave out a member that they have never reached, as nodes and the replicas of 2.0 do."""
-    monkeypatch.setattr(assembly, "Home", lambda *given, awaits_all, **named: Home(*given, **named))
+    monkeypatch.setattr(
+        assembly, "home_of_replica", lambda *given, awaits_all: home_of_replica(*given, awaits_all=False)
+    )
 
 
 @pytest.fixture

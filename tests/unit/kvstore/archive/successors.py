@@ -8,7 +8,6 @@ from kvstore.archive.succession import ClusterFolder
 from kvstore.node.seeded.first_state import restore_first_state
 from kvstore.protocol.leases import bump_restored_body
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.disk.data_directory import DataDirectory
 from raft.state_machine import restore_all
 from raft.storage import snapshot_content
@@ -27,7 +26,7 @@ def founded(source, data_dir, number, **more):
     directory = DataDirectory(data_dir, f"{number:016x}", "n1")
     log = directory.open_log()
     try:
-        meta, machine = log.load().snapshot, StoreMachine(WatchHub(1))
+        meta, machine = log.load().snapshot, StoreMachine.offline()
         restore_all(machine, snapshot_content(log, meta))
     finally:
         log.close()

@@ -22,7 +22,6 @@ from kvstore.base.codes import (
 )
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.core.entries import EntryBatch
 from raft.state_machine import restore_all
 from tests.harness.bodies import raise_revision_body
@@ -214,7 +213,7 @@ def test_a_login_that_was_switched_on_later_stays_on(has_root, keeps_users):
     world.write(change(SET_LOGIN, "", 1))
     world.save()
     moment = moment_of(Replay(world.storage), revision, keeps_users=keeps_users)
-    restored = StoreMachine(WatchHub(1))
+    restored = StoreMachine.offline()
     restore_all(restored, snapshot_of(moment.rebuilt, b"")[1])
     assert restored.users.must_log_in != keeps_users and "login" in moment.warnings[0]
 

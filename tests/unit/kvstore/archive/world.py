@@ -19,7 +19,6 @@ from kvstore.errors import NoLeader
 from kvstore.protocol.history import time_body
 from kvstore.protocol.leases import expire_body, grant_body, tick_body
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.core.entries import EntryBatch, SnapshotMeta
 from raft.core.membership import Configuration
 from raft.disk.snapshot_files import CHUNK_BYTES, SnapshotHeader, encode_chunk
@@ -106,7 +105,7 @@ class World:
     def __init__(self, storage=None, seed=0, began_ms=BEGAN_MS, span_seconds=1000 * HOUR):
         self.storage, self.random = storage or MemoryStorage(), random.Random(seed)
         self.policy = Policy(HOUR, 2, 0, 0, span_seconds)
-        self.machine, self.log = StoreMachine(WatchHub(1)), []
+        self.machine, self.log = StoreMachine.offline(), []
         self.now_ms, self.lease_ms, self.first_index = began_ms, 0, 1
         self.has_majority, self.warnings, self.told = True, [], []
         self.revision_at = {}  # by time
@@ -145,7 +144,7 @@ class World:
 
     def roll_back(self, index):
         """As nodes that are started from older copies of their disks."""
-        kept, self.machine, self.log = self.log[:index], StoreMachine(WatchHub(1)), []
+        kept, self.machine, self.log = self.log[:index], StoreMachine.offline(), []
         self.write(*(body if kind else None for _, kind, body in kept))
 
     def work(self, seconds=1):

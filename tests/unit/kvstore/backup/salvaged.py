@@ -9,7 +9,6 @@ from kvstore.backup.restore import restore_node
 from kvstore.backup.salvage import Salvaged
 from kvstore.cli import cli
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.disk.data_directory import DataDirectory
 from raft.disk.segment import decode_segment_header
 from raft.state_machine import restore_all
@@ -39,7 +38,7 @@ def restored(file: Path) -> StoreMachine:
     """The state with which a node of a new cluster begins."""
     home = file.with_name("new")
     node = restore_node(file, name="m1", data_dir=home, members=NEW_MEMBERS, keep_revisions=True)
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     with (
         closing(DataDirectory(home, node.cluster_id, "m1")) as directory,
         closing(directory.open_log()) as log,
@@ -65,6 +64,6 @@ def check(found: Salvaged, file: Path, last_index: int) -> None:
 
 
 def _state(*bodies: bytes | None) -> StoreMachine:
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     machine.apply(1, bodies)
     return machine

@@ -8,7 +8,6 @@ from kvstore.backup.bbolt import BoltFile, DamagedTree
 from kvstore.backup.etcd_file import DamagedEtcdFile, read_etcd_file
 from kvstore.backup.etcd_state import DoesNotFit, machine_of, warnings_of
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
 from tests.unit.kvstore.backup.etcd_files import VERSIONS, Tree, draws, golden, meta_page
 
@@ -108,6 +107,6 @@ def test_a_damaged_file_without_a_hash_is_refused_or_gives_a_state_that_a_node_c
         file.write_bytes(data)
         with suppress(DamagedEtcdFile, DoesNotFit):
             content = read_etcd_file(file)
-            machine, copy = machine_of(content, file), StoreMachine(WatchHub(1))
+            machine, copy = machine_of(content, file), StoreMachine.offline()
             restore_all(copy, machine.snapshot())
             assert copy.digest() == machine.digest() and any(warnings_of(content))

@@ -16,7 +16,6 @@ from kvstore.client.errors import SnapshotOfLaterVersion
 from kvstore.node.config.settings import derive_cluster_id
 from kvstore.state_machine.snapshot_format import FORMAT_VERSION
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.disk.snapshot_files import snapshot_name
 from raft.snapshot_actor_messages import (
     InstalledSlice,
@@ -247,7 +246,7 @@ def test_a_damaged_file_is_said_to_be_damaged_where_it_is(tmp_path: Path, place:
 
 def receive(home: Path, content: bytes) -> list[SnapshotRestored]:
     """An applier that is given this as the snapshot which its leader has sent."""
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     applier = lone_applier(machine, snapshots=home / "wal")
     world = Surroundings(applier)
     world.tell(RestoreSnapshot(AT, len(content), 2))

@@ -26,6 +26,7 @@ from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.watch.hub import MAX_STREAMS, WatchHub
 from tests.harness.old_commands import version_bodies
 from tests.harness.systems import IS_POSIX
+from tests.harness.watch_host import FakeHost
 from tests.unit.kvstore.client.doorkeeper import Doorkeeper
 from tests.unit.kvstore.watch.watch_desk import replace_watch_hub
 
@@ -51,7 +52,7 @@ class FakeNode:
         self.cluster = cluster
         self.name = name
         self.cluster_id = cluster.cluster_id
-        self.machine = StoreMachine(WatchHub(cluster.take_incarnation()), now_ms=cluster.now_ms)
+        self.machine = StoreMachine(WatchHub(cluster.take_incarnation(), FakeHost()), now_ms=cluster.now_ms)
         self.plan: deque[Plan | int] = deque()  # for the next write frames; an int is a code of a refusal
         self.seen: list[protocol.Request] = []  # all but STATUS
         self.answered_bytes = 0
@@ -108,14 +109,16 @@ class FakeNode:
 
     def renew_streams(self, max_streams: int = MAX_STREAMS) -> None:
         """As if the process were another one, without a lost connection: every stream has a new epoch."""
-        plane = WatchHub(self.cluster.take_incarnation(), max_streams=max_streams)
+        plane = WatchHub(self.cluster.take_incarnation(), FakeHost(), max_streams=max_streams)
         plane.revision = self.machine.revision
         replace_watch_hub(self.machine, plane)
         self.publish(plane.subscribed([b"\x01" + topic for topic in self._topics]))
 
     def forget(self) -> None:
         """The replica is lost."""
-        self.machine = StoreMachine(WatchHub(self.cluster.take_incarnation()), now_ms=self.cluster.now_ms)
+        self.machine = StoreMachine(
+            WatchHub(self.cluster.take_incarnation(), FakeHost()), now_ms=self.cluster.now_ms
+        )
 
     def apply(self) -> list[bytes | None]:
         log, applied = self.cluster.log, self.machine.applied_index

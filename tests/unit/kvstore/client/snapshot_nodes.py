@@ -24,14 +24,13 @@ from kvstore.protocol.snapshot_requests import (
 )
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 
 A, B = "tcp://127.0.0.1:1", "tcp://127.0.0.1:2"
 
 
 def some_content() -> bytes:
     """Of a store with five keys at revision 6, in three slices."""
-    machine = StoreMachine(WatchHub(1), sessions=Sessions())
+    machine = StoreMachine.offline(sessions=Sessions())
     for number in range(5):
         machine.apply(number + 1, [protocol.put_body(0, 0, 0, b"k%d" % number, bytes(150_000))])
     content = b"".join(machine.snapshot())

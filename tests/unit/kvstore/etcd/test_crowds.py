@@ -59,7 +59,7 @@ class SilentClient:
 
 def test_a_renewal_waits_neither_for_another_user_nor_for_a_request_that_hangs(monkeypatch):
     async def scenario():
-        gathered, client = renewals.Renewals(), SilentClient()
+        gathered, client = renewals.Renewals(lambda: None), SilentClient()
         for lease, user in (1, 1), (2, 2), (3, 1), (4, 1):
             gathered.renew(lease, user, client)
         assert client.asked.qsize() == 2
@@ -72,7 +72,7 @@ def test_a_renewal_waits_neither_for_another_user_nor_for_a_request_that_hangs(m
 
 def test_awaited_renewals_leave_together_in_the_next_turn_and_take_the_others_along():
     async def scenario():
-        gathered, client = renewals.Renewals(), SilentClient()
+        gathered, client = renewals.Renewals(lambda: None), SilentClient()
         for lease in 1, 2, 3, 4:
             gathered.renew(lease, 1, client, is_awaited=lease > 2)
         await asyncio.sleep(0)

@@ -1,6 +1,7 @@
 """A proxy whose memory is nearly used up: large reads take turns or are refused, and small calls go on."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -131,7 +132,7 @@ def test_a_backup_is_refused_that_would_fill_the_memory_through_its_temporary_fi
 
 def test_first_pages_go_first_then_the_oldest_range_and_a_wait_that_ends_leaves_nothing(free):
     async def scenario():
-        gate, order = pages.Pages(headroom.Headroom(pages.FLOOR_BYTES), lambda: 0), []
+        gate, order = pages.Pages(headroom.Headroom(pages.FLOOR_BYTES, Mock()), lambda: 0), []
 
         async def read(name, since, seconds=60):
             async with gate.room(4 << 20, since, seconds):
@@ -154,7 +155,7 @@ def test_first_pages_go_first_then_the_oldest_range_and_a_wait_that_ends_leaves_
 
 def test_short_lists_that_keep_coming_do_not_starve_a_long_one(free):
     async def scenario():
-        gate, order = pages.Pages(headroom.Headroom(pages.FLOOR_BYTES), lambda: 0), []
+        gate, order = pages.Pages(headroom.Headroom(pages.FLOOR_BYTES, Mock()), lambda: 0), []
 
         async def read(since):
             async with gate.room(4 << 20, since, 60):

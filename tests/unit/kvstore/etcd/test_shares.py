@@ -22,7 +22,7 @@ class Cluster:
         lowlevel = SimpleNamespace(
             submit=self._submit, timeout_seconds=5.0, links=SimpleNamespace(program=None)
         )
-        self.shares = Shares(SimpleNamespace(lowlevel=lowlevel))
+        self.shares = Shares(SimpleNamespace(lowlevel=lowlevel), lambda size_bytes: True)
 
     def _submit(self, call, seconds):
         call.deadline = self.now + seconds

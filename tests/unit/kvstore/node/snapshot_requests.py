@@ -15,7 +15,6 @@ from kvstore.protocol.snapshot_requests import (
     encode_snapshot_request,
 )
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
 from tests.harness.memory_cluster import MemoryCluster
 
@@ -67,7 +66,7 @@ def put(cluster: MemoryCluster, leader: str, key: bytes, value: bytes) -> None:
 
 
 def keys_in(content: bytes) -> set[bytes]:
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     restore_all(machine, [content])
     [result] = machine.query([protocol.range_body(b"\0", b"\0")])
     return {record[0] for record in protocol.split_results(result, 1)[0][4]}

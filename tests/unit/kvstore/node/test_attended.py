@@ -2,7 +2,6 @@
 
 from kvstore import protocol
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.actor_messages import ApplierAttended, LocalRead, ReadReady
 from raft.applier.applier_actor import TICK_SECONDS, WATCH_PORT
 from raft.replication.commit_notice_delay import APPLY_DELAY_SECONDS
@@ -15,7 +14,7 @@ OF_A = b"\x01/a", b"\x00/a"  # subscribed to, and not any more
 
 
 def quiet_applier() -> Surroundings:
-    world = Surroundings(lone_applier(StoreMachine(WatchHub(1))))
+    world = Surroundings(lone_applier(StoreMachine.offline()))
     world.start()
     tick(world)
     assert news(world) == [False]

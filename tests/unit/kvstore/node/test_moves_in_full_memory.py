@@ -5,7 +5,6 @@ import pytest
 from kvstore import protocol
 from kvstore.state_machine.compaction_policy import Compactor, HistoryPolicy
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from tests.harness.fake_dependencies import memory_pressure
 
 
@@ -19,7 +18,7 @@ from tests.harness.fake_dependencies import memory_pressure
     ],
 )
 def test_history_goes_only_if_moves_grow_a_full_node(full, puts, deletes, goes):
-    machine, value = StoreMachine(WatchHub(1)), bytes(1 << 20)
+    machine, value = StoreMachine.offline(), bytes(1 << 20)
     compactor = Compactor(HistoryPolicy(), machine.kept_history, memory_pressure(filled=full))
     machine.apply(1, [protocol.put_body(0, 0, 0, b"%d" % job, value) for job in range(30)])
     for job in range(30):

@@ -9,7 +9,6 @@ from kvstore.node import store_applier
 from kvstore.process.memory_limit import Memory
 from kvstore.protocol.transaction_encoding import encode_list, transaction_body
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from tests.harness.memory_cluster import MemoryCluster
 
 MIB = 1 << 20
@@ -55,7 +54,7 @@ class Node:
 
 @pytest.mark.parametrize("after", [puts(b"b", 5000), [protocol.put_body(0, 0, 0, b"b", bytes(MIB))] * 3])
 def test_a_replay_frees_compacted_versions_before_it_has_taken_as_much_again(after):
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     machine.apply(1, puts(b"a", 5000) * 2)
     machine.apply(101, [protocol.compact_body(0, 0, 0, machine.revision), *after])
     assert machine.revision == 101 + len(after) and not machine.kept_history().is_sweeping

@@ -8,7 +8,6 @@ from kvstore.etcd.identity import Logins
 from kvstore.protocol.users import user_body
 from kvstore.protocol.watch import decode_users_note, stream_topic
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Committed
 from raft.applier.applier_actor import WATCH_PORT
 from tests.harness.fake_dependencies import lone_applier
@@ -19,7 +18,7 @@ STREAM = stream_topic(b"/a", b"")
 
 
 def test_the_note_comes_before_the_events_and_has_every_change_of_users_before_them(monkeypatch):
-    world, published = Surroundings(lone_applier(StoreMachine(WatchHub(1)))), []
+    world, published = Surroundings(lone_applier(StoreMachine.offline())), []
     world.start()
     monkeypatch.setattr(world.actor, "publish", lambda port, parts: published.append(parts))
 

@@ -4,12 +4,11 @@ from kvstore.node import watch_admission
 from kvstore.node.watch_admission import SWEEP_SECONDS, WatchAdmission
 from kvstore.protocol.watch import stream_topic
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 
 
 def admission_at(is_open):
     return WatchAdmission(
-        StoreMachine(WatchHub(1)), lambda frames: None, is_open, lambda name: "", has_keys=False
+        StoreMachine.offline(), lambda frames: None, is_open, lambda name: "", has_keys=False
     )
 
 

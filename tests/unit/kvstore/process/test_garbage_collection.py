@@ -11,7 +11,6 @@ from kvstore import protocol
 from kvstore.node import node
 from kvstore.process.memory import COLLECT_AFTER, MADE_BETWEEN_COLLECTIONS, YoungCollector
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Committed
 from raft.snapshot_actor_messages import InstalledSlice, InstalledSliceWanted, RestoreSnapshot
 from tests.harness.fake_dependencies import lone_applier
@@ -74,7 +73,7 @@ def test_a_look_is_short_however_long_keys_are_written_over(looked_at: list[int]
 @pytest.mark.nightly
 def test_a_look_is_short_where_large_transactions_come_one_by_one(looked_at: list[int]) -> None:
     """Behind a lone entry nobody looked before the next tick, by when there were seventy thousand objects."""
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     world = Surroundings(lone_applier(machine))
     for number in range(900):
         puts = [put(b"k%d" % (each % 40_000)) for each in range(number * 128, (number + 1) * 128)]
@@ -95,7 +94,7 @@ def test_a_look_is_short_while_a_snapshot_is_restored(looked_at: list[int]) -> N
     log.apply(*[protocol.put_body(0, 0, 0, b"k%d" % number, b"v") for number in range(100_000)])
     content = b"".join(log.machine.snapshot())
     replaced = [(1, number, b"") for number in range(200_000)]
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     world = Surroundings(lone_applier(machine))
     gc.freeze()  # in a node, what is replaced is old. Here it would depend on when Python has last looked
     looked_at.clear()

@@ -18,8 +18,11 @@ def machine(monkeypatch):
 
     def collect():
         machine.collections += 1
+        return True
 
-    machine.room = headroom.Headroom(24 * MIB, collect)
+    machine.room = headroom.Headroom(
+        24 * MIB, SimpleNamespace(free_spare_memory=collect, want_tidy=lambda: None)
+    )
     return machine
 
 

@@ -17,7 +17,9 @@ def members(founding, own_id):
 
 def asks(of_leader, **facts):
     member = Member(
-        Mock(), Hello("n1", "tcp://a:1", State.WELL, CLUSTER, 1), Seeding(Mock(), lambda: 9, Mock(), Mock())
+        Mock(),
+        Hello("n1", "tcp://a:1", State.WELL, CLUSTER, 1),
+        Seeding(Mock(), lambda: 9, Mock(), Mock(), str, (), 0, False, False),
     )
     leader = Hello(
         "n2", "tcp://b:1", State.WELL, CLUSTER, 2, leads=True, committed_index=9, committed=of_leader.encode()

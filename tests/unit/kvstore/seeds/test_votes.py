@@ -71,7 +71,7 @@ def test_a_seed_gets_its_vote_back_from_the_node_that_stood_in():
     ],
 )
 def test_a_learner_is_due_only_a_vote_that_will_come(now, leader, is_due):
-    member = Member(None, hello("c"), Seeding(None, None, None, None))
+    member = Member(None, hello("c"), Seeding(None, None, None, None, str, (), 0, False, False))
     member._others = [hello("b"), hello("x")._replace(**leader)]
     assert member.is_due_vote(now, "x", frozenset()) == is_due
 
@@ -79,5 +79,5 @@ def test_a_learner_is_due_only_a_vote_that_will_come(now, leader, is_due):
 def test_a_replaced_machine_that_returns_with_its_old_seeds_waits_for_no_vote():
     now = settled(settled(members("cxy", "z", "xy"), "xyz", silent="c"), "xyz")
     assert now.voters == set("xyz")
-    member = Member(None, hello("c"), Seeding(None, None, None, None))
+    member = Member(None, hello("c"), Seeding(None, None, None, None, str, (), 0, False, False))
     assert not member.is_due_vote(now, "x", frozenset("cxy"))

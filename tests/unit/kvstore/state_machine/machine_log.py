@@ -6,7 +6,6 @@ import msgpack
 
 from kvstore import protocol
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from tests.harness.old_commands import version_bodies
 
 NONCE = b"0123456789abcdef"
@@ -17,7 +16,7 @@ class Log:
     """A machine and the log that drives it."""
 
     def __init__(self, **options: Any) -> None:
-        self.machine = StoreMachine(WatchHub(1), **options)
+        self.machine = StoreMachine.offline(**options)
 
     def apply(self, *bodies: bytes | None) -> list[Any]:
         results = self.machine.apply(self.machine.applied_index + 1, bodies)

@@ -16,7 +16,6 @@ from kvstore.protocol.key_paths import below, tree_range
 from kvstore.protocol.users import user_tag_of
 from kvstore.state_machine.query_budget import QueryBudget
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
 from tests.unit.kvstore.state_machine.model_kinds import EVERYTHING, KINDS, Pair
 from tests.unit.kvstore.state_machine.model_operations import Kind, some_lists
@@ -43,7 +42,7 @@ def step(run: Kind) -> Kind:
 
 
 def machine_of(content: bytes = b"") -> StoreMachine:
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     if content:
         restore_all(machine, [content])
     return machine

@@ -20,7 +20,6 @@ from kvstore.protocol import IGNORE_LEASE, IGNORE_VALUE, PREV_KV, PUT, RANGE, TX
 from kvstore.protocol.users import user_tag_of
 from kvstore.state_machine.sessions import Sessions
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from tests.unit.kvstore.state_machine.plain_model import PlainModel, Result
 
 MAX_SESSIONS: Final = 3  # few, so that they push each other out
@@ -36,7 +35,7 @@ def kind(run: Kind) -> Kind:
 
 
 def new_machine() -> StoreMachine:
-    return StoreMachine(WatchHub(1), sessions=Sessions(max_sessions=MAX_SESSIONS))
+    return StoreMachine.offline(sessions=Sessions(max_sessions=MAX_SESSIONS))
 
 
 class Pair:

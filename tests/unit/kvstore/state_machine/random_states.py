@@ -4,7 +4,6 @@ from random import Random
 
 from kvstore import protocol
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
 
 
@@ -28,7 +27,7 @@ def random_body(chance: Random, sessions: int) -> bytes | None:
 
 
 def fresh() -> StoreMachine:
-    return StoreMachine(WatchHub(1))
+    return StoreMachine.offline()
 
 
 def restored(content: list[bytes]) -> StoreMachine:

@@ -12,7 +12,6 @@ from kvstore.base import codes
 from kvstore.protocol.command_decoding import UNGUARDED_BYTES
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from tests.unit.kvstore.state_machine.machine_log import Log
 
 # ---------------------------------------------------------------- poison
@@ -207,7 +206,7 @@ def test_a_body_of_nothing_but_structure_is_refused_alike_at_any_size(size: int,
     body = b"\xdd" + (size // len(filler)).to_bytes(4, "big") + filler * (size // len(filler))
     tracemalloc.start()
     try:
-        machine = StoreMachine(WatchHub(1))
+        machine = StoreMachine.offline()
         [result] = machine.apply(1, [body])
         assert tracemalloc.get_traced_memory()[1] < 20 << 20
     finally:

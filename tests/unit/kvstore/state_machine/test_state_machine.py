@@ -17,7 +17,6 @@ from kvstore.protocol.watch import stream_topic
 from kvstore.state_machine import state_machine
 from kvstore.state_machine.query_budget import MAX_QUERY_BYTES
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import LongAnswer
 from tests.unit.kvstore.state_machine.machine_log import NONCE, Log
 
@@ -325,7 +324,7 @@ def random_log(seed: int, length: int) -> list[bytes | None]:
 
 def fingerprint(seed: int, length: int, cuts: random.Random) -> str:
     """Results and state of a machine that gets the log in batches of any size."""
-    machine, results, log = StoreMachine(WatchHub(1)), list[bytes | None](), random_log(seed, length)
+    machine, results, log = StoreMachine.offline(), list[bytes | None](), random_log(seed, length)
     while log:
         size = cuts.randint(1, 40)
         results += machine.apply(machine.applied_index + 1, log[:size])

@@ -30,6 +30,7 @@ from raft.core.errors import StateDamaged
 from raft.core.log import Log as RaftLog
 from raft.state_machine import restore_all
 from tests.harness.counted_calls import calls_of
+from tests.harness.watch_host import FakeHost
 from tests.unit.kvstore.state_machine.machine_log import Log
 from tests.unit.kvstore.state_machine.transaction_log import ALWAYS, compare, put, read, transact
 
@@ -366,7 +367,7 @@ def test_what_is_encoded_of_one_revision_has_a_bound(is_full: bool, monkeypatch:
     part of 5900 keys encoded one by one, half a second. Who is left out hears that it missed something."""
     assert streams_by_key.MAX_SCANNED_STREAMS == 64 and MAX_SPREAD_EVENTS == 16_384
     monkeypatch.setattr("kvstore.watch.hub.MAX_SPREAD_EVENTS", 250)
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     spans = [(b"a", b"k%05d" % number) for number in range(50, 60)]
     hub.subscribed([b"\x01" + stream_topic(*span, is_full=is_full) for span in spans])
     hub.announcements()

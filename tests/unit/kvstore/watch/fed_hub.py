@@ -4,9 +4,16 @@ from kvstore.protocol import Event, prefix_range, watch
 from kvstore.protocol.watch import StreamHeader, stream_topic
 from kvstore.store.store import Store
 from kvstore.watch.hub import Frame, WatchHub
+from tests.harness.watch_host import FakeHost
 
 APP = stream_topic(*prefix_range(b"/app/"))
 ONE = stream_topic(b"/app/a", b"")
+
+
+def subscribe(hub: WatchHub, *topics: bytes) -> list[Frame]:
+    """Returns the greetings, which take several turns if they are many."""
+    first = hub.subscribed([b"\x01" + topic for topic in topics])
+    return first + [frame for frames in iter(hub.announcements, []) for frame in frames]
 
 
 class Hub:
@@ -14,10 +21,11 @@ class Hub:
 
     def __init__(self, incarnation: int = 1, **limits: int) -> None:
         self.store = Store()
-        self.hub = WatchHub(incarnation, **limits)
+        self.host = FakeHost()
+        self.hub = WatchHub(incarnation, self.host, **limits)
 
     def subscribe(self, *topics: bytes) -> list[Frame]:
-        return self.hub.subscribed([b"\x01" + topic for topic in topics])
+        return subscribe(self.hub, *topics)
 
     def unsubscribe(self, *topics: bytes) -> list[Frame]:
         return self.hub.subscribed([b"\x00" + topic for topic in topics])
@@ -26,6 +34,10 @@ class Hub:
         for key in keys:
             self.store.put(key, value, 0)
         return self.publish()
+
+    def put_each(self, *keys: bytes) -> list[Frame]:
+        """Each put has a turn, and so a message, of its own."""
+        return [frame for key in keys for frame in self.put(key)]
 
     def delete(self, key: bytes, range_end: bytes = b"") -> list[Frame]:
         self.store.delete(key, range_end)

@@ -16,6 +16,7 @@ from kvstore.watch.hub import WatchHub
 from kvstore.watch.streams import PAUSE_SECONDS_PER_SUBSCRIBER
 from raft import Configuration
 from tests.harness.memory_cluster import Caller, MemoryCluster
+from tests.harness.watch_host import FakeHost
 from tests.unit.kvstore.client.fake_server import FakeCluster, FakeNode
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
 
@@ -426,6 +427,6 @@ def test_who_subscribes_to_many_streams_is_greeted_by_all_without_a_pause() -> N
 
 
 def test_the_status_lists_members_in_an_order_that_no_hash_seed_decides() -> None:
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     hub.members_changed(Configuration(["c", "a"], ["b"]))
     assert [*hub.status()["watched_members"].items()] == [("a", "voter"), ("b", "learner"), ("c", "voter")]

@@ -1,5 +1,6 @@
 """History and stream together: a watcher misses nothing and sees nothing twice."""
 
+from itertools import groupby
 from typing import Any
 
 from hypothesis import given, settings
@@ -7,6 +8,7 @@ from hypothesis import strategies as st
 
 from kvstore import protocol
 from kvstore.protocol import prefix_range, watch
+from kvstore.protocol.fields import EVENT_MOD_REVISION
 from kvstore.protocol.watch import stream_topic
 from tests.unit.kvstore.state_machine.machine_log import Log
 
@@ -59,14 +61,14 @@ def test_a_range_that_ends_before_it_begins_has_no_watch() -> None:
 
 
 def test_every_change_of_a_batch_is_published_and_in_the_history() -> None:
-    """A batch is what happened to arrive together: it means nothing to a watcher."""
+    """A batch is what happened to arrive together. It shares a message, and each put keeps its revision."""
     log = Log()
     log.machine.watch_hub.subscribed([b"\x01" + stream_topic(*APP)])
     log.apply(*[protocol.put_body(0, 0, 0, b"/app/%d" % number, b"v") for number in range(20)])
-    headers = [watch.decode_stream_message(*frame[1:])[0] for frame in log.machine.watch_hub.announcements()]
-    assert [(header.sequence, header.revision) for header in headers] == [
-        (number, number + 1) for number in range(1, 21)
-    ]
+    [frame] = log.machine.watch_hub.announcements()
+    header, events = watch.decode_stream_message(*frame[1:])
+    assert (header.sequence, header.revision) == (1, 21)
+    assert [event[EVENT_MOD_REVISION] for event in events] == list(range(2, 22))
     result = log.ask(protocol.watch_history_body(*APP, start_revision=1))
     assert [revision for revision, _ in result[5]] == list(range(2, 22))
 
@@ -147,6 +149,7 @@ class Watcher:
                 continue
             if (header.epoch, header.sequence) == (self.epoch, self.sequence + 1) and events:
                 self.sequence = header.sequence
-                self.take(header.revision, [list(event) for event in events])
+                for revision, some in groupby(events, lambda event: event[EVENT_MOD_REVISION]):
+                    self.take(revision, [list(event) for event in some])
             else:
                 self.ask()

@@ -40,7 +40,7 @@ def test_every_watcher_is_greeted_but_a_crowd_only_once() -> None:
 def test_the_sequence_of_a_stream_has_no_gap() -> None:
     hub = Hub()
     hub.subscribe(APP)
-    frames = hub.put(b"/app/a", b"/other", b"/app/b") + hub.put(b"/app/a") + hub.delete(b"/app/b")
+    frames = hub.put_each(b"/app/a", b"/other", b"/app/b") + hub.put(b"/app/a") + hub.delete(b"/app/b")
     assert seen(frames, APP) == [
         (1, 2, [b"/app/a"]),
         (2, 4, [b"/app/b"]),
@@ -51,7 +51,7 @@ def test_the_sequence_of_a_stream_has_no_gap() -> None:
 
 def test_the_revisions_of_one_turn_share_messages_of_a_bounded_size() -> None:
     hub = Hub()
-    hub.hub.clock = lambda: 0.0  # as in a node; it stands still, so nothing may wait for it
+    hub.host.now = lambda: 0.0  # it stands still, so nothing may wait for it
     hub.subscribe(APP)
     assert seen(hub.put(b"/app/a", b"/other", b"/app/b"), APP) == [(1, 4, [b"/app/a", b"/app/b"])]
     assert seen(hub.put(b"/app/a"), APP) == [(2, 5, [b"/app/a"])]
@@ -96,7 +96,7 @@ def test_the_forms_of_a_range_in_a_stream(key: bytes, range_end: bytes, expected
     hub = Hub()
     topic = stream_topic(key, range_end)
     hub.subscribe(topic)
-    frames = hub.put(b"a", b"ab", b"b", b"c", b"\xff")
+    frames = hub.put_each(b"a", b"ab", b"b", b"c", b"\xff")
     assert [keys for _, _, keys in seen(frames, topic)] == [[name] for name in expected]
 
 
@@ -169,7 +169,7 @@ def test_a_heartbeat_never_overtakes_the_events_it_promises() -> None:
 def test_heartbeats_come_each_half_second_of_the_given_clock() -> None:
     hub = Hub()
     hub.subscribe(ONE, APP)
-    hub.put(b"/app/a", b"/app/b")
+    hub.put_each(b"/app/a", b"/app/b")
     counts = [len(hub.hub.heartbeats(at)) for at in (100.0, 100.25, 100.5, 100.75, 100.99, 101.0)]
     assert counts == [2, 0, 2, 0, 0, 2]
     frames = hub.hub.heartbeats(102.0)
@@ -185,9 +185,9 @@ def test_a_heartbeat_carries_the_revision_of_the_store_also_when_others_are_writ
 
 
 def test_what_a_bound_drops_leaves_a_gap_that_the_next_heartbeat_shows() -> None:
-    hub = Hub(max_queued_bytes=1000)
+    hub = Hub(max_queued_bytes=3 * protocol.MAX_PUBLISHED_BYTES)
     hub.subscribe(ONE)
-    frames = hub.put(*[b"/app/a"] * 20)
+    frames = hub.put(*[b"/app/a"] * 20, value=bytes(protocol.MAX_PUBLISHED_BYTES // 2))  # a message for each
     received = [sequence for sequence, _, _ in seen(frames, ONE)]
     assert 1 <= len(received) < 20
     assert seen(hub.hub.heartbeats(1.0), ONE) == [(20, 21, [])]

@@ -15,6 +15,7 @@ from raft.applier.applier_actor import WATCH_PORT
 from raft.core.membership import Configuration
 from tests.harness.fake_dependencies import lone_applier
 from tests.harness.memory_cluster import MemoryCluster, peer_of
+from tests.harness.watch_host import FakeHost
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
 from tests.unit.raft.lone_actor import Surroundings
 
@@ -30,7 +31,7 @@ def beats(hub: WatchHub, start: float, seconds: float) -> list[float]:
 
 @pytest.mark.parametrize("topic", [TOPIC, protocol.CLUSTER_TOPIC])
 def test_a_node_without_a_leader_for_long_falls_silent(topic: bytes) -> None:
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     hub.subscribed([b"\x01" + topic])
     assert len(beats(hub, 0.0, 10.0)) == 20, "nobody has said anything of leaders"
     hub.role_changed("follower", 1, "n2")
@@ -45,7 +46,7 @@ def test_a_node_without_a_leader_for_long_falls_silent(topic: bytes) -> None:
 
 
 def test_a_node_that_falls_silent_still_publishes_what_it_applies() -> None:
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     hub.subscribed([b"\x01" + TOPIC])
     hub.role_changed("follower", 1, None)
     beats(hub, 0.0, 10.0)
@@ -194,7 +195,7 @@ def test_a_learner_that_was_removed_while_it_was_down_hears_of_it_when_it_is_bac
 
 def test_a_node_that_was_removed_publishes_nothing_of_what_it_still_applies() -> None:
     """What came with the news of it is applied behind it, and was held for a moment and published then."""
-    world = Surroundings(lone_applier(StoreMachine(WatchHub(1))))
+    world = Surroundings(lone_applier(StoreMachine.offline()))
     world.start()
     world.actor.receive_frames(WATCH_PORT, [(b"", b"\x01" + TOPIC)])
     put = protocol.put_body(0, 0, 0, b"/a", b"1")

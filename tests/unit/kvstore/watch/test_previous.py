@@ -37,9 +37,11 @@ def test_a_full_stream_has_the_record_before_each_event_and_a_plain_one_has_not(
     log.put(b"/app/a", b"1")
     log.machine.watch_hub.subscribed([b"\x01" + stream_topic(*APP), b"\x01" + FULL])
     log.put(b"/app/a", b"2")
+    frames = [*log.machine.watch_hub.announcements()]
     log.put(b"/app/b", b"3")
+    frames += log.machine.watch_hub.announcements()
     log.delete(*APP)
-    frames = log.machine.watch_hub.announcements()
+    frames += log.machine.watch_hub.announcements()
     plain = [watch_frames.decode_stream_message(*frame[1:]) for frame in frames if frame[0] != FULL]
     full = [watch_frames.decode_full_message(*frame[1:]) for frame in frames if frame[0] == FULL]
     assert [header.sequence for header, _ in plain] == [header.sequence for header, _ in full] == [1, 2, 3]
@@ -59,9 +61,8 @@ def test_several_changes_of_a_key_in_one_batch_have_each_what_was_before_it() ->
     puts = [protocol.put_body(0, 0, 0, b"/app/a", b"%d" % number) for number in range(3)]
     gone = protocol.delete_body(0, 0, 0, b"/app/a")
     log.apply(*puts, gone, puts[0])
-    events = [
-        watch_frames.decode_full_message(*frame[1:])[1][0] for frame in log.machine.watch_hub.announcements()
-    ]
+    [frame] = log.machine.watch_hub.announcements()
+    _, events = watch_frames.decode_full_message(*frame[1:])
     assert [None if event[7] is None else event[7][1] for event in events] == [None, b"0", b"1", b"2", None]
 
 

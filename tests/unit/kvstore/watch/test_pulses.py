@@ -10,7 +10,7 @@ from kvstore.gateway.clients.watchers import Watchers
 from kvstore.protocol import CLUSTER_TOPIC, MalformedFrame
 from kvstore.protocol.clients import Program, name_topic
 from kvstore.protocol.watch import decode_pulse, encode_pulse, stream_topic
-from kvstore.watch.hub import PULSE_BYTES
+from kvstore.watch.hub import PULSE_BYTES, Audience
 from kvstore.watch.limits import WATCH_LIMITS, limits_of
 from tests.harness.draws import draws
 from tests.harness.fake_dependencies import ALWAYS_OPEN
@@ -21,10 +21,10 @@ PULSE = b"\x00H12345678"
 
 def test_a_pulse_follows_the_events_that_were_held() -> None:
     hub = Hub()
-    hub.hub.clock, hub.hub.pulsed_topics = lambda: 0.0, lambda: [(PULSE, [APP])]
+    hub.host.now = lambda: 0.0
     hub.subscribe(*[APP] * 100)
     assert hub.put(b"/app/a") and not hub.put(b"/app/b")
-    held, (topic, *parts) = hub.hub.heartbeats(1.0)
+    held, (topic, *parts) = hub.hub.heartbeats(1.0, Audience(pulsed=[(PULSE, [APP])]))
     revision, positions = decode_pulse(*parts)
     epoch, sequence, last = message(held)[1]
     assert (topic, revision, list(positions)) == (PULSE, last, [(APP, epoch, sequence)])
@@ -32,17 +32,16 @@ def test_a_pulse_follows_the_events_that_were_held() -> None:
 
 def test_a_node_that_is_behind_sends_no_pulse() -> None:
     hub = Hub()
-    hub.hub.is_behind, hub.hub.pulsed_topics = lambda: True, lambda: [(PULSE, [APP])]
+    hub.host.is_behind = lambda: True
     hub.subscribe(APP)
-    assert hub.hub.heartbeats(1.0) == []
+    assert hub.hub.heartbeats(1.0, Audience(pulsed=[(PULSE, [APP])])) == []
 
 
 def test_pulses_are_small_and_name_each_stream_once() -> None:
     hub, topics = Hub(), [stream_topic(b"/key/%04d" % number, b"") for number in range(1000)]
     topics.insert(500, stream_topic(b"/long" * 800, b""))  # it must not make the other pulses small
-    hub.hub.pulsed_topics = lambda: [(PULSE, [b"/a path has no stream", *topics])]
     hub.subscribe(*topics)
-    frames = hub.hub.heartbeats(1.0)
+    frames = hub.hub.heartbeats(1.0, Audience(pulsed=[(PULSE, [b"/a path has no stream", *topics])]))
     assert [topic for _, *parts in frames for topic, _, _ in decode_pulse(*parts)[1]] == topics
     assert len(frames) < 10 and all(len(frame[2]) <= PULSE_BYTES for frame in frames)
 

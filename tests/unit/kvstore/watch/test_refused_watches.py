@@ -3,6 +3,7 @@
 from kvstore import errors
 from kvstore.client.engine.watching.manager import WatchPhase
 from kvstore.watch.hub import WatchHub
+from tests.harness.watch_host import FakeHost
 from tests.unit.kvstore.watch.watch_desk import WatchDesk, replace_watch_hub
 
 
@@ -37,7 +38,7 @@ def test_a_revision_is_gone_only_if_no_node_may_have_it() -> None:
     for number in range(10):
         desk.store(f"/{number}")
     desk.compact(8, "ab")
-    replace_watch_hub(desk.machines["c"], WatchHub(99, max_streams=0))
+    replace_watch_hub(desk.machines["c"], WatchHub(99, FakeHost(), max_streams=0))
     watch = desk.watch("/", 3)
     desk.run(1.0)
     assert isinstance(watch.error, errors.Overloaded)

@@ -32,7 +32,6 @@ from kvstore.protocol.users import Right, user_body, user_tag_of
 from kvstore.protocol.watch import is_tree_topic, parse_stream_topic, stream_topic
 from kvstore.state_machine.rights import Rights
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from kvstore.watch.rights import may_subscribe
 from tests.unit.actors.keyed_world import KeyedService, KeyedWorld
 from tests.unit.actors.world import pump
@@ -157,7 +156,7 @@ def test_a_topic_is_granted_if_and_only_if_each_of_its_keys_may_be_read(
     assert grants(topic, *rights) is expected
     if parse_stream_topic(topic) is not None and not is_inverted:
         flags = TREE_ONLY if is_tree_topic(topic) else 0
-        judge, read = StoreMachine(WatchHub(1))._judge, [protocol.WATCH_HISTORY, *span, 0, 0, flags]
+        judge, read = StoreMachine.offline()._judge, [protocol.WATCH_HISTORY, *span, 0, 0, flags]
         assert (judge.refusal(Rights("web", 5, rights), read) is None) is expected, "of the history"
 
 

@@ -17,6 +17,7 @@ from kvstore.protocol import MAX_PUBLISHED_BYTES, prefix_range
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import stream_topic
 from kvstore.watch.hub import WatchHub
+from tests.harness.watch_host import FakeHost
 from tests.unit.actors.raw_service import Service
 from tests.unit.actors.world import SocketWorld, pump
 from tests.unit.kvstore.state_machine.machine_log import Log
@@ -123,7 +124,7 @@ class Publishing:
 
     def __init__(self, service: Service) -> None:
         self.service = service
-        self.hub = WatchHub(1)
+        self.hub = WatchHub(1, FakeHost())
         self._revisions = count(2)
 
     def subscribe(self) -> None:

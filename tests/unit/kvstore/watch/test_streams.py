@@ -8,7 +8,7 @@ from kvstore.protocol import MAX_PUBLISHED_BYTES, MalformedFrame
 from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import StreamHeader, stream_topic
 from kvstore.watch import streams
-from kvstore.watch.hub import MAX_BEATS, Frame
+from kvstore.watch.hub import MAX_BEATS, Audience, Frame
 from kvstore.watch.streams import MAX_PAUSE_SECONDS, MAX_SPARED_HEARTBEATS, MIN_PAUSE_SECONDS
 from tests.unit.kvstore.watch.fed_hub import APP, ONE, Hub, message, seen
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
@@ -22,7 +22,7 @@ class Crowded(Hub):
     def __init__(self, subscriptions: int = CROWD, **limits: int) -> None:
         super().__init__(**limits)
         self.now = 100.0
-        self.hub.clock = lambda: self.now
+        self.host.now = lambda: self.now
         self.subscribe(*[APP] * subscriptions)
 
     def later(self, seconds: float) -> list[Frame]:
@@ -64,10 +64,9 @@ def test_for_few_subscribers_nothing_is_held(subscriptions: int) -> None:
 def test_who_is_left_of_a_crowd_is_told_at_once() -> None:
     """The socket tells of the last one who leaves a stream, and of no other."""
     hub = Crowded()
-    hub.hub.connections = lambda: 2
     hub.put(b"/app/a")
     assert hub.put(b"/app/a") == []
-    hub.hub.heartbeats(1.0)
+    hub.hub.heartbeats(1.0, Audience(connections=2))
     assert [len(hub.put(b"/app/a")) for _ in range(5)] == [1] * 5
 
 
@@ -110,10 +109,10 @@ def test_heartbeats_of_many_streams_are_told_bit_by_bit() -> None:
     one turn took a third of a second, and wherever processors were short, two seconds."""
     hub = Crowded(0)
     topics = [stream_topic(b"/app/%03d" % number, b"") for number in range(3 * MAX_BEATS)]
-    told = hub.subscribe(*topics)
+    told = hub.hub.subscribed([b"\x01" + topic for topic in topics])
     assert len(told) == MAX_BEATS and hub.hub.due_at() == hub.now
     hub.unsubscribe(topics[-1])
-    told = hub.subscribe(*topics[:-1])
+    told = hub.hub.subscribed([b"\x01" + topic for topic in topics[:-1]])
     told += hub.later(0.0) + hub.later(0.0)
     assert sorted(frame[0] for frame in told) == topics[:-1], "each once, however many subscribed"
     assert hub.hub.due_at() is None
@@ -216,7 +215,7 @@ def test_revisions_of_a_message_ascend_up_to_that_of_its_header() -> None:
 def crowd_at(desk: WatchDesk) -> None:
     """On every node's hub each stream has a crowd from its first subscriber on."""
     for machine in desk.machines.values():
-        machine.watch_hub.clock = lambda: desk.now
+        machine.watch_hub._host.now = lambda: desk.now
 
 
 @pytest.fixture

@@ -14,7 +14,8 @@ from kvstore.watch.hub import MAX_PATH_EVENTS, WatchHub
 from kvstore.watch.streams import Stream
 from kvstore.watch.streams_by_key import PrefixTable, Subscriptions
 from tests.harness.counted_calls import calls_of
-from tests.unit.kvstore.watch.fed_hub import Hub, within
+from tests.harness.watch_host import FakeHost
+from tests.unit.kvstore.watch.fed_hub import Hub, subscribe, within
 
 
 class CountedKey(bytes):
@@ -30,10 +31,10 @@ class CountedKey(bytes):
 @pytest.mark.parametrize("is_stream", [False, True])
 def test_prefixes_longer_than_a_key_cost_its_changes_nothing(is_stream: bool) -> None:
     """One subscriber with a prefix of each length would make each put look at thousands of them."""
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     prefixes = [b"x" * size for size in range(1, 4097, 16)]
     topics = [stream_topic(prefix, b"x" * (len(prefix) - 1) + b"y") for prefix in prefixes]
-    hub.subscribed([b"\x01" + topic for topic in (topics if is_stream else prefixes)])
+    subscribe(hub, *(topics if is_stream else prefixes))
     key = CountedKey(b"/app/key")
     hub.feed([(key, b"v", 2, 2, 1, 0)], lambda *_: None)
     assert key.looks <= len(key) + 1
@@ -46,11 +47,11 @@ def test_prefixes_longer_than_a_key_cost_its_changes_nothing(is_stream: bool) ->
 def test_many_keys_at_once_are_not_looked_at_for_each_length_of_a_prefix(is_stream: bool) -> None:
     """A delete of 2000 long keys held up the node for 6 s when somebody had subscribed to a prefix of each
     length, though none of them had any."""
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     prefixes = [b"q" * size for size in range(1, 251)]
     topics = [stream_topic(*prefix_range(prefix)) for prefix in prefixes]
     topics += [stream_topic(b"z%d" % number, b"") for number in range(400)]
-    hub.subscribed([b"\x01" + topic for topic in (topics if is_stream else prefixes)])
+    subscribe(hub, *(topics if is_stream else prefixes))
     keys = [CountedKey(b"k%05d" % number + b"x" * 250) for number in range(500)]
     versions: list[KeyValue] = [(key, b"", 0, 2, 0, 0) for key in keys]
     hub.feed([(2, versions)], lambda *_: None)
@@ -67,7 +68,7 @@ def test_large_records_before_are_not_encoded_to_be_thrown_away(monkeypatch: pyt
         encoded.append(len(events))
         return b""
 
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     keys = [b"k" * size for size in range(1, 9)]
     hub.subscribed([b"\x01" + stream_topic(*prefix_range(key), is_full=True) for key in keys])
     monkeypatch.setattr(watch, "encode_bodies", encode)
@@ -82,7 +83,7 @@ def test_large_records_before_are_not_encoded_to_be_thrown_away(monkeypatch: pyt
 @pytest.mark.parametrize("is_full", [False, True])
 def test_a_delete_of_many_keys_is_not_looked_at_key_by_key_for_each_stream(is_full: bool, count: int) -> None:
     """So many keys and some hundred streams would hold up the node for seconds."""
-    hub = WatchHub(1)
+    hub = WatchHub(1, FakeHost())
     tops = [b"a", b"ab", b"abc"] + [b"k%d" % number for number in range(10)]
     ranges = [(key, b"") for key in tops] + [prefix_range(key) for key in tops] + [(b"a", b"\x00")]
     ranges += [(b"a", b"l%d" % number) for number in range(60)]

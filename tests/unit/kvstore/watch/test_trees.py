@@ -28,7 +28,7 @@ INSIDE = [b"/a", b"/a/", b"/a/b", b"/a/b/c"]
 def test_a_tree_has_no_neighbours_and_its_range_has() -> None:
     hub = Hub()
     hub.subscribe(TREE, RANGE)
-    frames = hub.put(*KEYS)
+    frames = hub.put_each(*KEYS)
     assert [keys for _, _, keys in seen(frames, TREE)] == [[key] for key in INSIDE]
     assert [keys for _, _, keys in seen(frames, RANGE)] == [[key] for key in KEYS[:-2]]
 
@@ -58,6 +58,7 @@ def test_the_history_of_a_tree_goes_with_its_stream(monkeypatch: pytest.MonkeyPa
     log.machine.watch_hub.subscribed([b"\x01" + TREE, b"\x01" + full, b"\x01" + RANGE])
     for key in KEYS:
         log.put(key)
+        log.machine.watch_hub.announcements()
     log.delete(b"/", b"0")
     for steps in (watch_history_reads.STEP_VERSIONS, 2):
         monkeypatch.setattr(watch_history_reads, "STEP_VERSIONS", steps)

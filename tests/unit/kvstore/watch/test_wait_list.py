@@ -3,10 +3,11 @@
 from unittest.mock import Mock
 
 from kvstore.watch.hub import WatchHub
+from tests.harness.watch_host import FakeHost
 
 
 def test_a_waiter_reads_on_from_before_the_snapshot():
-    hub, waiter = WatchHub(1), Mock(key=b"/a", is_prefix=True)
+    hub, waiter = WatchHub(1, FakeHost()), Mock(key=b"/a", is_prefix=True)
     hub.revision = 5
     hub.wait_list.add(waiter)
     assert hub.most_concerned

@@ -12,7 +12,8 @@ from kvstore.client.engine.watching.manager import Watch, WatchManager, WatchPha
 from kvstore.client.results import WatchBatch
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.store.change_history import MAX_SCANNED_VERSIONS
-from kvstore.watch.hub import MAX_STREAMS, WatchHub
+from kvstore.watch.hub import MAX_STREAMS, Audience, WatchHub
+from tests.harness.watch_host import FakeHost
 from tests.unit.kvstore.client.fake_wire import Desk, Sent
 
 Frame = list[bytes]
@@ -52,8 +53,8 @@ class WatchDesk(Desk):
 
     def new_machine(self) -> StoreMachine:
         self.incarnations += 1
-        hub = WatchHub(self.incarnations, max_streams=self.max_streams)
-        return StoreMachine(hub, max_scanned_versions=self.max_scanned_versions)
+        hub = WatchHub(self.incarnations, FakeHost(), max_streams=self.max_streams)
+        return StoreMachine(hub, now_ms=int, max_scanned_versions=self.max_scanned_versions)
 
     # -- the store ---------------------------------------------------------------------------------------
 
@@ -83,7 +84,7 @@ class WatchDesk(Desk):
     def renew_streams(self, name: str) -> None:
         machine = self.machines[name]
         self.incarnations += 1
-        hub = WatchHub(self.incarnations)
+        hub = WatchHub(self.incarnations, FakeHost())
         hub.revision = machine.revision
         replace_watch_hub(machine, hub)
         topics = {topic for number in self.subscribers(name) for topic in self.known.get(number, set())}
@@ -144,13 +145,16 @@ class WatchDesk(Desk):
 
     # -- turns -------------------------------------------------------------------------------------------
 
+    def audience(self, name: str) -> Audience:
+        return Audience()
+
     def turn(self) -> None:
         core, watches = self.core, self.watches
         watches.on_time(self.now)
         core.on_time(self.now)
         for name in self.names:
             self._subscriptions(name)
-            self.publish(name, self.machines[name].watch_hub.heartbeats(self.now))
+            self.publish(name, self.machines[name].watch_hub.heartbeats(self.now, self.audience(name)))
         reads = () if self.holds_answers else (protocol.READ, protocol.STALE_READ)
         for sent in self.take(protocol.STATUS, *reads):
             if sent.connection in self.wire.endpoints:

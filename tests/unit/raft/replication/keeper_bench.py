@@ -20,8 +20,11 @@ class Bench:
         while self.core.has_ready():
             drain(self.core)
         self.sent: list[tuple[str, object]] = []
-        self.keeper = SnapshotManager(self.core, self.storage, lambda to, what: self.sent.append((to, what)))
+        self.keeper = SnapshotManager(self.core, self.storage, self.send, self.send)
         self.now = 0.0
+
+    def send(self, actor: str, message: object) -> None:
+        self.sent.append((actor, message))
 
     def take(self) -> list[object]:
         sent, self.sent = self.sent, []

@@ -148,7 +148,7 @@ def yielding_bench(interval: int) -> tuple[Bench, list[bool]]:
     bench = Bench(interval=interval)
     storage = Yielding(bench.storage.load())
     storage.said = []
-    bench.keeper = SnapshotManager(bench.core, storage, lambda to, what: bench.sent.append((to, what)))
+    bench.keeper = SnapshotManager(bench.core, storage, bench.send, bench.send)
     return bench, storage.said
 
 
@@ -184,9 +184,7 @@ class LastBytes(MemoryStorage):
 def test_a_snapshot_is_given_up_before_it_takes_the_last_bytes() -> None:
     bench = Bench()
     storage = LastBytes(bench.storage.load())
-    keeper = bench.keeper = SnapshotManager(
-        bench.core, storage, lambda to, what: bench.sent.append((to, what))
-    )
+    keeper = bench.keeper = SnapshotManager(bench.core, storage, bench.send, bench.send)
     keeper.take_if_due()
     keeper.take_slice(SnapshotSlice(10, 0, b"abc", False), bench.now)
     assert TakeSnapshot() in bench.take()

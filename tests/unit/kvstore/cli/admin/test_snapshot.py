@@ -16,7 +16,6 @@ from kvstore.node.config.parsers import parse_cluster
 from kvstore.node.config.settings import derive_cluster_id, load_settings
 from kvstore.node.find_own_cluster import bootstrap_of, open_directory
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.core.membership import Configuration
 from raft.storage import restored_index
 from tests.unit.kvstore.cli.snapshot_source import Source
@@ -135,7 +134,7 @@ def test_a_node_starts_in_it_as_usual(tmp_path: Path, file: Path) -> None:
     recovered = log.load()
     assert recovered.snapshot is not None
     assert Configuration.decode(recovered.snapshot.configuration).voters == {"n1", "n2"}
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     assert restored_index(machine, log, recovered) == 5 and machine.revision == 6
     log.close()
     directory.close()

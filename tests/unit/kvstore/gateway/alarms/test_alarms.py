@@ -17,7 +17,6 @@ from kvstore.protocol.member_notes import Note, with_note
 from kvstore.protocol.remedies import AlarmCause, remedy_name
 from kvstore.state_machine.alarms import store_causes
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft import Configuration
 from raft.applier.fingerprint_comparison import CHECK_EVERY
 from tests.harness import memory_cluster
@@ -265,7 +264,7 @@ def test_a_silent_seed_is_missed_only_if_it_cannot_be_a_member() -> None:
 
 def test_the_alarm_of_a_restore_names_its_moment() -> None:
     now = Configuration({"n1"}, addresses={"n1": with_note("tcp://n1:1", Note(restored_to=86_461))})
-    machine = StoreMachine(WatchHub(1))
+    machine = StoreMachine.offline()
     assert not any(store_causes(machine, now))
     machine.history.descent.has_unconfirmed_users = True
     [cause] = store_causes(machine, now)

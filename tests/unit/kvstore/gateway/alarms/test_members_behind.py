@@ -16,6 +16,7 @@ from kvstore.protocol.watch import stream_topic
 from kvstore.watch.hub import WatchHub
 from tests.harness import memory_cluster
 from tests.harness.memory_cluster import MemoryCluster
+from tests.harness.watch_host import FakeHost
 from tests.simulator.network import is_express_frame
 
 
@@ -98,10 +99,10 @@ def test_a_long_snapshot_raises_no_alarm_about_its_member(monkeypatch):
 
 
 def test_a_node_that_is_behind_sends_its_watches_no_late_events():
-    hub = WatchHub(1)
+    hub = WatchHub(1, host := FakeHost())
     hub.subscribed([b"\x01" + stream_topic(b"/a", b"")])
     for revision, is_behind in enumerate([False, True, False], 1):
-        hub.is_behind = lambda is_behind=is_behind: is_behind
+        host.is_behind = lambda is_behind=is_behind: is_behind
         hub.heartbeats(revision)
         hub.feed([(b"/a", b"", 1, revision, revision, 0)], None)
         assert bool(hub.announcements()) != is_behind

@@ -10,7 +10,6 @@ from kvstore.gateway.auth.allowed_public_keys import KnownKeys
 from kvstore.protocol.leases import grant_body, revoke_body
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.actor_messages import Applied, Committed
 from raft.applier.applier_actor import WATCH_PORT
 from tests.harness.fake_dependencies import lone_applier
@@ -23,7 +22,7 @@ class Node:
     """The applier of a node with keys, by itself."""
 
     def __init__(self, *, has_guard: bool = True, audited_index: int = 0) -> None:
-        self.machine = StoreMachine(WatchHub(1), is_audited=has_guard)
+        self.machine = StoreMachine.offline(is_audited=has_guard)
         judge_again = self.judge_again if has_guard else None
         applier = lone_applier(self.machine, judge_again=judge_again, audited_index=audited_index)
         self.around = Surroundings(applier)

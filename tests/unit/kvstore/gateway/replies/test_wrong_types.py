@@ -11,6 +11,7 @@ from kvstore.protocol.arguments import BAD_ARGUMENTS
 from kvstore.protocol.operations import OPERATIONS, WRITES
 from kvstore.watch.hub import MAX_INCARNATION, WatchHub
 from tests.harness.memory_cluster import MemoryCluster
+from tests.harness.watch_host import FakeHost
 from tests.system.cluster.garbage import PAYLOADS
 
 PUT = [0, 0, 0, 1, b"k", b"v", 0, 0]
@@ -97,5 +98,5 @@ def test_no_bytes_make_the_explanation_fail():
 
 
 def test_javascript_can_compare_epochs_and_watch_ids(cluster):
-    assert WatchHub(MAX_INCARNATION)._next_epoch <= 2**52
+    assert WatchHub(MAX_INCARNATION, FakeHost())._next_epoch <= 2**52
     assert 0 < cluster.status("n1")["watch_id"] < 2**53

@@ -5,6 +5,7 @@ import threading
 from concurrent.futures import Future
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -318,7 +319,7 @@ def test_only_the_word_of_an_archive_comes_with_the_folder_to_delete():
 def test_data_whose_successor_has_served_here_serves_no_more_even_after_a_restart(replaced):
     node, disk = Node(SimulatedDisk()), volume()
     before, new = data_of(disk), node.run(8)
-    node.loop.seeding().follow_replaced(lambda: [replaced])
+    node.loop.begin_serving(Mock(), Mock(replaced_clusters=lambda: [replaced]))
     node.point.mount(disk)
     node.end(DirectoryChanged(DATA))
     if replaced != OLD:
@@ -336,7 +337,7 @@ def test_data_whose_successor_has_served_here_serves_no_more_even_after_a_restar
 
 def test_a_node_that_learns_late_of_a_successor_stops_serving():
     node, stops = Node(volume(), restore_from="archive"), []
-    node.loop.stop = lambda: stops.append(1)
+    node.loop.begin_serving(Mock(stop=lambda: stops.append(1)), Mock(replaced_clusters=list))
     look_up = node.loop.seeding().look_up
     look_up(False)
     assert not stops

@@ -14,7 +14,6 @@ from kvstore.protocol.locks import place_body
 from kvstore.protocol.users import user_body, user_tag_of
 from kvstore.state_machine.recipes import jobs, queues, workers
 from kvstore.state_machine.state_machine import StoreMachine
-from kvstore.watch.hub import WatchHub
 from raft.state_machine import restore_all
 from tests.harness.draws import draws
 from tests.simulator.model import StoreModel
@@ -27,7 +26,7 @@ SHARES_OF_6 = 0.0, 0.5, 0.0, 1.0  # of a log, by seed
 
 
 def new_machine():
-    machine = StoreMachine(WatchHub(1), now_ms=lambda: machine.history.doubts.told_ms)
+    machine = StoreMachine.offline(now_ms=lambda: machine.history.doubts.told_ms)
     return machine
 
 

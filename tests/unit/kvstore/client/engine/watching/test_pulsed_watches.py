@@ -8,6 +8,7 @@ from kvstore.client.engine.watching.subscribers import MIN_PULSED_STREAMS
 from kvstore.errors import ClientClosed
 from kvstore.protocol import WATCH_HEARTBEAT_SECONDS, WATCH_SILENCE_SECONDS
 from kvstore.protocol.watch import is_pulse_topic
+from kvstore.watch.hub import Audience
 from tests.unit.kvstore.watch.watch_desk import WatchDesk
 
 ROUND_SECONDS = WATCH_HEARTBEAT_SECONDS + 0.1
@@ -20,11 +21,10 @@ class PulsingDesk(WatchDesk):
         super().__init__()
         self.former: list[bytes] = []  # pulses name these topics, too
 
-    def _subscriptions(self, name: str) -> None:
-        super()._subscriptions(name)
+    def audience(self, name: str) -> Audience:
         known = [sorted(self.known.get(number, ())) for number in self.subscribers(name)]
         pulsed = [(each, topics + self.former) for topics in known for each in topics if is_pulse_topic(each)]
-        self.machines[name].watch_hub.pulsed_topics = lambda: pulsed
+        return Audience(pulsed=pulsed)
 
     def many(self, count: int = MIN_PULSED_STREAMS, **options: bool) -> list[Watch]:
         watches = [self.watch(f"/{number}/", **options) for number in range(count)]
