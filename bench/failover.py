@@ -17,7 +17,7 @@ from itertools import count, cycle
 from pathlib import Path
 from statistics import median
 
-from bench.harness import Row, data_directory, end_orderly, exit_code, row, say
+from bench.harness import data_directory, end_orderly, say
 from bench.machine_description import machine
 from bench.peers.etcd_cluster import EtcdCluster, EtcdFailed, etcd_version, find_etcd, put_once
 from kvstore.client import Client
@@ -33,8 +33,8 @@ _AFTERMATH_SECONDS = 0.3
 _ETCD_TRY_SECONDS = 0.1  # a put that a node took while there was no leader is lost, so it is soon asked again
 
 
-def assent_outages(kills: int, directory: Path) -> list[float]:
-    """Returns the seconds from each kill to the next acknowledged put."""
+def assent_outages(kills: int, directory: Path, *, is_clean: bool) -> list[float]:
+    """Returns the seconds of each outage."""
     outages = []
     with (
         ProcessCluster(directory) as cluster,
@@ -43,11 +43,8 @@ def assent_outages(kills: int, directory: Path) -> list[float]:
         for number in range(kills):
             client.put(b"/bench/failover", b"before %d" % number)
             leader = cluster.wait_for_leader(RECOVERY_SECONDS)
-            begun = time.perf_counter()
-            cluster.kill(leader)
-            client.put(b"/bench/failover", b"after %d" % number)
-            outages.append(time.perf_counter() - begun)
-            say(f"kill {number + 1}/{kills}: {1e3 * outages[-1]:.0f} ms")
+            outages.append((_stop if is_clean else _kill)(cluster, leader, client))
+            say(f"{number + 1}/{kills}: {1e3 * outages[-1]:.1f} ms")
             cluster.start(leader)
             cluster.wait_until_caught_up(leader, RECOVERY_SECONDS)
             cluster.wait_for_leader(RECOVERY_SECONDS)
@@ -55,38 +52,28 @@ def assent_outages(kills: int, directory: Path) -> list[float]:
     return outages
 
 
-def clean_outages(restarts: int, directory: Path) -> list[float]:
-    """Returns the seconds of the slowest put during each stop of the leader, and shortly after.
+def _kill(cluster: ProcessCluster, leader: str, client: Client) -> float:
+    """Returns the seconds from the kill to the next acknowledged put."""
+    begun = time.perf_counter()
+    cluster.kill(leader)
+    client.put(b"/bench/failover", b"after")
+    return time.perf_counter() - begun
+
+
+def _stop(cluster: ProcessCluster, leader: str, client: Client) -> float:
+    """Returns the seconds of the slowest put while the leader stops, and shortly after.
 
     The first put after the signal does not tell, because the old leader may still answer it.
     """
-    outages = []
-    with (
-        ProcessCluster(directory) as cluster,
-        Client(cluster.endpoints, timeout_seconds=PUT_SECONDS) as client,
-    ):
-        for number in range(restarts):
-            leader = cluster.wait_for_leader(RECOVERY_SECONDS)
-            client.put(b"/bench/failover", b"before %d" % number)
-            cluster.ask_to_end(leader)
-            outages.append(_slowest_put(client, lambda leader=leader: cluster.is_running(leader)))  # type: ignore[misc]
-            say(f"restart {number + 1}/{restarts}: {1e3 * outages[-1]:.1f} ms")
-            cluster.terminate(leader)
-            cluster.start(leader)
-            cluster.wait_until_caught_up(leader, RECOVERY_SECONDS)
-            cluster.wait_for_leader(RECOVERY_SECONDS)
-            time.sleep(_SETTLE_SECONDS)
-    return outages
-
-
-def _slowest_put(client: Client, goes_on: Callable[[], bool]) -> float:
+    cluster.ask_to_end(leader)
     slowest, until = 0.0, float("inf")
     while time.monotonic() < until:
-        if until == float("inf") and not goes_on():
+        if until == float("inf") and not cluster.is_running(leader):
             until = time.monotonic() + _AFTERMATH_SECONDS
         begun = time.perf_counter()
         client.put(b"/bench/failover", b"meanwhile")
         slowest = max(slowest, time.perf_counter() - begun)
+    cluster.terminate(leader)
     return slowest
 
 
@@ -127,20 +114,15 @@ def _wait_until_it_serves(url: str) -> None:
         time.sleep(0.1)
 
 
-def rows_of(
-    outages: Sequence[float], peers: Sequence[float], peer: str | None, *, is_clean: bool = False
-) -> list[Row]:
-    """Returns rows for the median, the 90th percentile and the longest time, in ms."""
-    name_of, median_limit_ms = ("failover", MEDIAN_LIMIT_MS)
-    if is_clean:
-        name_of, median_limit_ms = ("clean restart", CLEAN_MEDIAN_LIMIT_MS)
-    rows = []
+def report(outages: Sequence[float], peers: Sequence[float], peer: str, limit_ms: float) -> int:
+    """Prints the median, the 90th percentile and the longest time, in ms. Returns the exit code."""
     figures: dict[str, Callable[[Sequence[float]], float]] = {"median": median, "p90": _p90, "max": max}
     for name, of in figures.items():
-        value, peer_value = 1e3 * of(outages), 1e3 * of(peers) if peers else None
-        limit = median_limit_ms if name == "median" else None
-        rows.append(row(f"{name_of} {name}", value, "ms", peer=peer, peer_value=peer_value, limit=limit))
-    return rows
+        beside = f", {peer} {1e3 * of(peers):.0f}" if peers else ""
+        print(f"{name:7} {1e3 * of(outages):.0f}{beside}")
+    is_missed = 1e3 * median(outages) > limit_ms
+    print(f"The goal of a median of at most {limit_ms:g} ms is {'missed' if is_missed else 'reached'}.")
+    return int(is_missed)
 
 
 def _p90(seconds: Sequence[float]) -> float:
@@ -165,18 +147,14 @@ def main(arguments: Sequence[str]) -> int:
         return 1
     with data_directory(chosen.directory) as directory:
         facts = machine(directory)
-        outages_of = clean_outages if chosen.clean else assent_outages
-        outages = outages_of(chosen.kills, directory / "assent")
+        outages = assent_outages(chosen.kills, directory / "assent", is_clean=chosen.clean)
         peers = etcd_outages(chosen.kills, binary, directory / "etcd") if binary else []
-    rows = rows_of(outages, peers, etcd_version(binary) if binary else None, is_clean=chosen.clean)
     what = "kills of the leader, ms to the next acknowledged put:"
     if chosen.clean:
         what = "clean restarts of the leader, ms that the slowest put meanwhile took:"
     print(f"{facts}\n{chosen.kills} {what}")
-    for each in rows:
-        beside = f", {each.peer} {each.peer_value:.0f}" if each.peer_value else ""
-        print(f"{each.name.rpartition(' ')[2]:7} {each.value:.0f}{beside}  {each.goal}".rstrip())
-    return exit_code(rows)
+    limit_ms = CLEAN_MEDIAN_LIMIT_MS if chosen.clean else MEDIAN_LIMIT_MS
+    return report(outages, peers, etcd_version(binary) if binary else "", limit_ms)
 
 
 if __name__ == "__main__":

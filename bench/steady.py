@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.harness import Row, data_directory, end_orderly, exit_code, row, say
+from bench.harness import data_directory, end_orderly, say
 from bench.machine_description import machine
 from kvstore.loadgen.generator import LoadResult, LoadSettings, run_load
 from tests.harness.process_cluster import ProcessCluster
@@ -48,19 +48,14 @@ def main(arguments: Sequence[str]) -> int:
         memory_after = [cluster.resident_bytes(name) for name in cluster.names]
     puts, errors = sum(load.completed for load in loads), sum(load.errors for load in loads)
     rate = puts / sum(load.seconds for load in loads)
-    rows = rows_of(elections, rate)
     print(
         f"{facts}\n{chosen.seconds:.0f} s of puts, {chosen.connections}x{chosen.in_flight}: "
-        f"{elections} elections ({rows[0].goal}), {puts:,} puts at {rate:,.0f}/s, {errors} errors, "
+        f"{elections} elections, {puts:,} puts at {rate:,.0f}/s, {errors} errors, "
         f"slowest {max(load.max_ms for load in loads):.0f} ms, "
         f"memory of the nodes {_mib(memory_before)} before, "
         f"{_mib(memory_after)} after"
     )
-    return 1 if errors else exit_code(rows)
-
-
-def rows_of(elections: int, rate: float) -> list[Row]:
-    return [row("steady elections", elections, "elections", limit=0.0), row("steady put", rate, "ops/s")]
+    return int(bool(elections or errors))
 
 
 def _settings(endpoints: list[str], chosen: argparse.Namespace) -> LoadSettings:

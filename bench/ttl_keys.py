@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 from urllib.request import ProxyHandler, build_opener
 
 from bench.harness import say
-from bench.large.logs import Logs
+from bench.timed_node import long_turns
 from kvstore.client import AsyncClient, Client
 from kvstore.testing.ports import free_ports
 from tests.harness.process_cluster import ProcessCluster
@@ -36,7 +36,7 @@ class Node(ProcessCluster):
         super().__init__(directory, 1, arguments=[f"--http={self.http}"])
 
     def module_of(self, name: str) -> str:
-        return "bench.large.timed_node"
+        return "bench.timed_node"
 
     def assent(self, *words: str) -> bytes:
         command = [sys.executable, "-m", "kvstore.cli", f"--endpoints={self.endpoints[0]}", "--timeout=60"]
@@ -46,7 +46,7 @@ class Node(ProcessCluster):
     def phase(self, name: str) -> Iterator[None]:
         began_at = time.time()
         yield
-        turns = Logs.parse({NODE: self.log(NODE).read_text()}).turns
+        turns = long_turns(NODE, self.log(NODE).read_text())
         longest = max((turn.processor_seconds for turn in turns if turn.ended_at >= began_at), default=0)
         turn = f"{longest:.3f}" if longest > LOGGED_SECONDS else f"at most {LOGGED_SECONDS}"
         memory = f"{self.resident_bytes(NODE) >> 20} MiB"

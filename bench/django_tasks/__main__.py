@@ -59,14 +59,14 @@ def _measure(backend: str, count: int, text: str) -> tuple[float, float]:
             worker = subprocess.Popen([sys.executable, "-m", "django", *arguments, "--verbosity=0"])
             stack.callback(stack.enter_context(worker).terminate)
         _began_ns(results[-1])
-        middle = sorted(map(_began_ns, results))[count // 5 : count * 9 // 10]
+        rate = harness.middle_rate([*map(_began_ns, results)])
         delays_ms = []
         for _ in range(_IDLE_TASKS):
             time.sleep(random.uniform(0.1, 1.1))  # out of step with a worker that polls
             called_ns, result = time.monotonic_ns(), task.enqueue(text)
             time.sleep(0.1)
             delays_ms.append((_began_ns(result, 0.05) - called_ns) / 1e6)
-    return (len(middle) - 1) * 1e9 / (middle[-1] - middle[0]), statistics.median(delays_ms)
+    return rate, statistics.median(delays_ms)
 
 
 def main() -> int:

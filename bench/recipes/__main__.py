@@ -9,7 +9,6 @@ It ends with exit code 1 if a ratio misses its goal.
 import argparse
 import statistics
 import sys
-from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -30,11 +29,6 @@ GOALS: Final[dict[str, tuple[type[ZooKeeper | Redis], dict[int, float]]]] = {
 }
 
 
-def _print_row(cells: Iterable[object], *, is_head: bool = False) -> None:
-    texts = list(map(str, cells))
-    print("|", " | ".join(texts), "|" + ("\n" + "|---" * len(texts) + "|") * is_head, flush=True)
-
-
 def _compare(work: str, programs: int, sides: list[Service], options: argparse.Namespace) -> bool:
     """Prints a row. Returns False if it misses its goal."""
     rounds = [[burst(side, work, programs, options.seconds) for side in sides] for _ in range(options.rounds)]
@@ -43,13 +37,13 @@ def _compare(work: str, programs: int, sides: list[Service], options: argparse.N
     goal = GOALS[work][1].get(programs, 0) if sides[1:] else 0
     cells = (" / ".join(f"{figure:.{int(figure < 100)}f}" for figure in each) for each in zip(*medians))
     compared = (type(sides[1]).__name__, f"{ratio:.2f}", goal or "") if sides[1:] else ("", "", "")
-    _print_row((work, programs, *compared, *cells))
+    harness.print_row(work, programs, *compared, *cells)
     return ratio >= goal
 
 
 def _compare_all(options: argparse.Namespace, folder: Path) -> bool:
     head = "work", "programs", "peer", "ratio", "goal", "a second", "p99, ms", "servers' µs", "clients' µs"
-    _print_row(head, is_head=True)
+    harness.print_row(*head, is_head=True)
     are_reached = []
     with ExitStack() as stack:
         services: dict[type[Service], Service] = {}

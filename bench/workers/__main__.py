@@ -64,10 +64,9 @@ def _drain(command: list[str], load: Load, is_empty: Callable[[], bool]) -> floa
             if time.monotonic() > deadline:
                 raise TimeoutError("the workers do not drain the queue")
             time.sleep(0.25)
-        began_ns = sorted(int(word) for worker in workers for word in worker.communicate()[0].split())
+        began_ns = [int(word) for worker in workers for word in worker.communicate()[0].split()]
     assert len(began_ns) == load.jobs, f"{len(began_ns)} runs of {load.jobs} jobs"
-    middle = began_ns[load.jobs // 5 : load.jobs * 9 // 10]
-    return (len(middle) - 1) * 1e9 / (middle[-1] - middle[0])
+    return harness.middle_rate(began_ns)
 
 
 def _assent(side: str, load: Load, folder: Path, script: str) -> float:
@@ -106,7 +105,7 @@ def _compare(name: str, options: argparse.Namespace, script: str) -> bool:
             ratio = statistics.median(one / other for one, other in zip(own, rates["bullmq"]))
             cells[-1] += f" ({ratio:.2f})"
             is_reached &= side == "threads" or ratio >= load.goal
-    print("|", " | ".join([name, *cells, str(load.goal or "")]), "|", flush=True)
+    harness.print_row(name, *cells, load.goal or "")
     return is_reached
 
 
@@ -125,9 +124,7 @@ def main(arguments: list[str] | None = None) -> int:
             package.install(
                 folder, package.pack(package.build(folder / "source"), folder), "bullmq", "ioredis"
             )
-        print(
-            "|", " | ".join(["load", *options.sides, "goal"]), "|\n" + "|---" * (len(options.sides) + 2) + "|"
-        )
+        harness.print_row("load", *options.sides, "goal", is_head=True)
         return int(not all([_compare(name, options, script) for name in options.loads]))  # noqa: C419 (all rows)
 
 

@@ -221,11 +221,6 @@ campaign-django: $(VENV)/.test $(VENV)/.psycopg
 	$(BIN)/python -m tests.lab.campaigns.web_servers.bank --rounds $(or $(KILLS),10) \
 	  --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)
 
-## [SHAPES=keys] Measure stores of gigabytes, and etcd beside them; an hour, 12 GiB of memory and
-## 40 of disk
-campaign-large: $(VENV)/.run
-	$(BIN)/python -m bench.large $(if $(SHAPES),--shapes $(SHAPES) --results build/large.json)
-
 ## [AXES=watches-own] Measure how the cost grows with watches, leases, connections, waiters and workers;
 ## ten minutes; needs golang-go and golang-etcd-server-dev
 campaign-growth: $(VENV)/.run

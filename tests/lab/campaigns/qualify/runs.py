@@ -18,7 +18,6 @@ OPTIONS = {
     "forming": "SEEDS=10",
     "recipes": "SEEDS=30",
     "releases": "SEEDS=30",
-    "large": "SHAPES=objects",
 }
 # Programs that make does not install, and the runs that need them.
 NEEDS = {

@@ -19,8 +19,7 @@ import time
 from pathlib import Path
 from statistics import median
 
-from bench.large.logs import Logs
-from bench.large.timed_node import LONG_TURN_SECONDS
+from bench.timed_node import LONG_TURN_SECONDS, long_turns
 from tests.lab.campaigns.workday.day import ROUND_JOBS, workday
 
 SHIFTS = 10
@@ -37,7 +36,7 @@ def play(day, rounds):
         costs.append((sum(map(nodes.cpu_seconds, nodes.names)) - used) / (rounds * ROUND_JOBS))
         seconds, mib = time.monotonic() - began, max(map(nodes.resident_bytes, nodes.names)) >> 20
         print(f"shift {shift}: {seconds:.0f} s; nodes: {costs[-1] * 1e6:.0f} µs a job, {mib} MiB", flush=True)
-    turns = Logs.parse({name: nodes.log(name).read_text() for name in nodes.names}).turns
+    turns = [turn for name in nodes.names for turn in long_turns(name, nodes.log(name).read_text())]
     growth = median(costs[-3:]) / median(costs[:3])
     longest = max((turn.processor_seconds for turn in turns), default=0)
     print(

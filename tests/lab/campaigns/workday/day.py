@@ -30,7 +30,7 @@ class Nodes(KeyedCluster):
     """They have a cap on memory, and log the processor time of their long turns."""
 
     def module_of(self, name):
-        return "bench.large.timed_node"
+        return "bench.timed_node"
 
     def start(self, name):
         super().start(name)

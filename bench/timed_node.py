@@ -1,18 +1,39 @@
-"""Runs `assent`, and adds a line to a node's log for each long turn. logs.py reads these lines.
+"""Runs `assent`, and adds a line to a node's log for each long turn. `long_turns` reads these lines.
 
 The node's own histogram has only the time on the clock, which on a shared machine says more about the other
-processes than about the node. This module imports nothing from `bench`, so that it also runs other checkouts.
+processes than about the node.
 """
 
 import logging
 import os
+import re
 import time
-from typing import Any
+from datetime import datetime
+from typing import Any, NamedTuple
 
 lazy from actors import System
 
 LONG_TURN_SECONDS = 0.1
 LOGGED_SECONDS = float(os.environ.get("LOGGED_TURN_SECONDS", LONG_TURN_SECONDS))
+_LINE = re.compile(r"^(\S+Z) .* event=long_turn seconds=(\S+) processor=(\S+) sync=(\S+)$", re.MULTILINE)
+
+
+class Turn(NamedTuple):
+    ended_at: float
+    node: str
+    seconds: float
+    processor_seconds: float
+    sync_seconds: float
+
+    def __str__(self) -> str:
+        parts = f"{self.processor_seconds:.2f} s of processor time and {self.sync_seconds:.2f} s in syncs"
+        return f"{self.node} had a turn of {self.seconds:.2f} s, with {parts}"
+
+
+def long_turns(node: str, log: str) -> list[Turn]:
+    """Returns the turns that were long on the clock."""
+    found = _LINE.findall(log)
+    return [Turn(datetime.fromisoformat(at).timestamp(), node, *map(float, times)) for at, *times in found]
 
 
 def time_turns() -> None:

@@ -1,1 +1,0 @@
-"""Stores of gigabytes, beside etcd: `make campaign NAME=large`."""
