@@ -2,7 +2,6 @@
 //
 // The only argument is a job in JSON. The program prints a line once its callers are in full swing. For each
 // line of input it then prints what was completed since the line before. It stops at the end of its input.
-// A fleet takes an order in each line instead.
 package main
 
 import (
@@ -25,10 +24,8 @@ import (
 )
 
 const (
-	patience        = 90 * time.Second // for the start, and for the last events
-	keysInFill      = 64               // of one transaction
-	fleetTTLSeconds = 10
-	attemptTime     = 5 * time.Second // of a fleet's program to register
+	patience   = 90 * time.Second // for the start, and for the last events
+	keysInFill = 64               // of one transaction
 )
 
 // job has the fields of Load in rows.py, and says where the cluster is.
@@ -50,7 +47,6 @@ type window struct {
 
 type load struct {
 	job
-	config    clientv3.Config
 	clients   []*clientv3.Client
 	value     string
 	revisions []int64 // of each key; only the caller that owns a key uses its revision
@@ -109,9 +105,8 @@ func (l *load) connect() {
 	for _, endpoint := range l.Endpoints {
 		urls = append(urls, "https://"+endpoint)
 	}
-	l.config = clientv3.Config{Endpoints: urls, TLS: secure}
 	for len(l.clients) < l.Connections {
-		client, err := clientv3.New(l.config)
+		client, err := clientv3.New(clientv3.Config{Endpoints: urls, TLS: secure})
 		check(err)
 		l.clients = append(l.clients, client)
 		waitUntil("a leader", func() bool {
@@ -266,162 +261,6 @@ func (l *load) report() {
 	}
 }
 
-// order is "join", "rest" for Seconds, "change" with Changes spread over Seconds, or "audit". The answer has the
-// counts since the start, and is "late" if the order was not done within Deadline seconds.
-type order struct {
-	Order                      string
-	Changes, Seconds, Deadline int
-}
-
-// fleet has a program for each caller. The load's one client changes their settings, and watches their keys.
-type fleet struct {
-	*load
-	joined, changes, failed, abandoned, lost, term int64
-	audited                                        int64    // the revision up to which deletions are counted
-	held                                           sync.Map // the leases that programs got, until they are lost
-}
-
-// lose counts a lease once, whether its program or the cluster ends it first. No program ever held the lease of
-// an abandoned attempt, although its put may have been applied.
-func (f *fleet) lose(lease clientv3.LeaseID) {
-	if _, wasHeld := f.held.LoadAndDelete(lease); wasHeld {
-		atomic.AddInt64(&f.lost, 1)
-	}
-}
-
-// enrol tries until the program's key stands under a lease.
-func (f *fleet) enrol(client *clientv3.Client, number int) clientv3.LeaseID {
-	for ; ; time.Sleep(time.Second) {
-		attempt, cancel := context.WithTimeout(ctx, attemptTime)
-		lease, err := client.Grant(attempt, fleetTTLSeconds)
-		if err == nil {
-			_, err = client.Put(attempt, f.key(number), "here", clientv3.WithLease(lease.ID))
-		}
-		cancel()
-		if err == nil {
-			f.held.Store(lease.ID, true)
-			return lease.ID
-		}
-		atomic.AddInt64(&f.abandoned, 1)
-	}
-}
-
-// follow counts each change once. A watch that ends later is not renewed, so its events count as missed.
-func (f *fleet) follow(client *clientv3.Client) {
-	for ; ; time.Sleep(time.Second) {
-		answers := client.Watch(ctx, f.Prefix+"settings/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-		if first := <-answers; !first.Created || first.Err() != nil {
-			continue
-		}
-		atomic.AddInt64(&f.joined, 1)
-		var seen int64
-		for answer := range answers {
-			for _, event := range answer.Events {
-				if event.Kv.ModRevision > seen {
-					seen = event.Kv.ModRevision
-					atomic.AddInt64(&f.events, 1)
-				}
-			}
-		}
-		return
-	}
-}
-
-func (f *fleet) live(number int) {
-	client, err := clientv3.New(f.config)
-	check(err)
-	for isFirst := true; ; isFirst = false {
-		lease := f.enrol(client, number)
-		renewed, err := client.KeepAlive(ctx, lease)
-		check(err)
-		if isFirst {
-			go f.follow(client)
-		}
-		for range renewed {
-		}
-		f.lose(lease)
-	}
-}
-
-func (f *fleet) marker() string { return f.Prefix + "default/marker" }
-
-func (f *fleet) countDeleted(answers clientv3.WatchChan) {
-	for answer := range answers {
-		for _, event := range answer.Events {
-			if string(event.Kv.Key) == f.marker() {
-				atomic.StoreInt64(&f.audited, event.Kv.ModRevision)
-			} else if event.PrevKv != nil {
-				f.lose(clientv3.LeaseID(event.PrevKv.Lease))
-			}
-		}
-	}
-}
-
-// reaches waits for a count, and says whether it came before the deadline.
-func reaches(within context.Context, count *int64, wanted int64) bool {
-	for atomic.LoadInt64(count) < wanted && within.Err() == nil {
-		time.Sleep(2 * time.Millisecond)
-	}
-	return within.Err() == nil
-}
-
-// audit reads the term, and deletes a marker: its event comes after those of all keys that were deleted before.
-func (f *fleet) audit(within context.Context) bool {
-	for client := f.client(0); within.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		if _, err := client.Put(within, f.marker(), ""); err != nil {
-			continue
-		}
-		if gone, err := client.Delete(within, f.marker()); err == nil && gone.Deleted == 1 {
-			if status, err := client.Status(within, f.config.Endpoints[0]); err == nil {
-				f.term = int64(status.RaftTerm)
-				return reaches(within, &f.audited, gone.Header.Revision)
-			}
-		}
-	}
-	return false
-}
-
-func (f *fleet) carryOut(o order) bool {
-	begun, length := time.Now(), time.Duration(o.Seconds)*time.Second
-	within, cancel := context.WithTimeout(ctx, time.Duration(o.Deadline)*time.Second)
-	defer cancel()
-	switch o.Order {
-	case "join":
-		together(f.Callers, f.live)
-		return reaches(within, &f.joined, int64(f.Callers))
-	case "change":
-		for number := 0; number < o.Changes && within.Err() == nil; number++ {
-			time.Sleep(time.Until(begun.Add(length * time.Duration(number) / time.Duration(o.Changes))))
-			if _, err := f.client(0).Put(within, fmt.Sprint(f.Prefix, "settings/", number), f.value); err == nil {
-				f.changes++
-			} else {
-				f.failed++
-			}
-		}
-		return reaches(within, &f.events, f.changes*int64(f.Callers))
-	case "audit":
-		return f.audit(within)
-	}
-	time.Sleep(length)
-	return true
-}
-
-func (f *fleet) obey() {
-	go f.countDeleted(f.client(0).Watch(
-		ctx, f.Prefix+"default/",
-		clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithPrevKV(), clientv3.WithRev(1)))
-	fmt.Println("{}")
-	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-		var next order
-		check(json.Unmarshal(input.Bytes(), &next))
-		isLate := !f.carryOut(next)
-		check(json.NewEncoder(os.Stdout).Encode(map[string]interface{}{
-			"late": isLate, "changes": f.changes, "failed": f.failed, "term": f.term,
-			"joined": atomic.LoadInt64(&f.joined), "events": atomic.LoadInt64(&f.events),
-			"lost": atomic.LoadInt64(&f.lost), "abandoned": atomic.LoadInt64(&f.abandoned)}))
-	}
-}
-
 func main() {
 	l := new(load)
 	check(json.Unmarshal([]byte(os.Args[1]), &l.job))
@@ -430,10 +269,6 @@ func main() {
 	check(err)
 	l.value = string(value)
 	l.connect()
-	if l.Work == "fleet" {
-		(&fleet{load: l}).obey()
-		return
-	}
 	l.fill()
 	together(l.Watchers, l.watch).Wait()
 	begun := time.Now()

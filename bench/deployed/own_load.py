@@ -9,16 +9,14 @@ import os
 import resource
 import sys
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-from kvstore.client import AssentError, AsyncClient, AsyncLease, Compare, Operation
+from kvstore.client import AssentError, AsyncClient, Compare, Operation
 
 PATIENCE_SECONDS = 90.0
-FLEET_TTL_SECONDS = 10
-ATTEMPT_SECONDS = 5.0  # of a fleet's program to register
 KEYS_IN_FILL = 64  # of one transaction
 
 
@@ -37,13 +35,13 @@ class Load:
         self.errors: list[str] = []
         self.stopping = asyncio.Event()
 
-    def connect(self, number: int, seconds: float = PATIENCE_SECONDS) -> AsyncClient:
+    def connect(self, number: int) -> AsyncClient:
         """With `near`, the clients take turns among these nodes for their reads."""
         near, options = self.job.near, dict[str, Any]()
         if near:
             near, options = [near[number % len(near)]], {"reads": "near"}
         endpoints = [*near, *self.job.endpoints]
-        return AsyncClient(endpoints, keys=self.job.key_file, timeout_seconds=seconds, **options)
+        return AsyncClient(endpoints, keys=self.job.key_file, timeout_seconds=PATIENCE_SECONDS, **options)
 
     async def fill(self) -> None:
         for first in range(0, len(self.keys), KEYS_IN_FILL):
@@ -115,125 +113,11 @@ class Load:
         self.stopping.set()
 
 
-async def insist[Result](attempt: Callable[[], Awaitable[Result]]) -> Result:
-    while True:
-        try:
-            return await attempt()
-        except AssentError:
-            await asyncio.sleep(1)
-
-
-class Fleet:
-    """A program for each caller. The load's one client changes their settings, and watches their keys."""
-
-    def __init__(self, load: Load) -> None:
-        self.load, self.size, self.client = load, load.job.callers, load.clients[0]
-        self.settings, self.members = (f"{load.job.prefix}{name}/" for name in ("settings", "default"))
-        self.marker = f"{self.members}marker"
-        names = "joined", "changes", "events", "failed", "lost", "abandoned", "term", "audited"
-        self.counts = dict.fromkeys(names, 0)
-        self.tasks: list[asyncio.Task[None]] = []
-        self.held: set[int] = set()  # the leases that programs got, until they are lost
-
-    def lose(self, lease: int) -> None:
-        """Counts a lease once, whether its program or the cluster ends it first."""
-        if lease in self.held:
-            self.held.remove(lease)
-            self.counts["lost"] += 1
-
-    def start(self, work: Coroutine[None, None, None]) -> None:
-        self.tasks.append(asyncio.create_task(work))
-
-    async def live(self, number: int) -> None:
-        client = self.load.connect(number, ATTEMPT_SECONDS)
-
-        async def enrol() -> AsyncLease:
-            try:
-                lease = await client.lease(FLEET_TTL_SECONDS)
-                await client.put(f"{self.members}{number}", "here", lease=lease)
-            except AssentError:
-                self.counts["abandoned"] += 1
-                raise
-            self.held.add(lease.id)
-            return lease
-
-        lease = await insist(enrol)
-        self.start(self.follow(client))
-        while await lease.lost.wait():
-            self.lose(lease.id)
-            lease = await insist(enrol)
-
-    async def follow(self, client: AsyncClient) -> None:
-        watch, seen = await insist(lambda: client.watch(self.settings, prefix=True)), 0
-        self.counts["joined"] += 1
-        async for batch in watch:
-            for event in batch.events:
-                self.counts["events"] += event.mod_revision > seen
-                seen = max(seen, event.mod_revision)
-
-    async def count_deleted(self) -> None:
-        watch = await self.client.watch(
-            self.members,
-            prefix=True,
-            puts=False,
-            start_revision=1,
-            previous=True,
-        )
-        async for batch in watch:
-            for event in batch.events:
-                if event.key == self.marker.encode():
-                    self.counts["audited"] = event.mod_revision
-                elif event.previous is not None:
-                    self.lose(event.previous.lease)
-
-    async def reach(self, count: str, wanted: int) -> None:
-        while self.counts[count] < wanted:
-            await asyncio.sleep(0.002)
-
-    async def audit(self) -> None:
-        await self.client.put(self.marker, "")
-        await self.reach("audited", (await self.client.delete(self.marker)).revision)
-        self.counts["term"] = (await self.client.status()).term
-
-    async def carry_out(self, order: str, changes: int, seconds: int) -> None:
-        begun = time.monotonic()
-        if order == "join":
-            for number in range(self.size):
-                self.start(self.live(number))
-            await self.reach("joined", self.size)
-        elif order == "change":
-            for number in range(changes):
-                await asyncio.sleep(begun + seconds * number / changes - time.monotonic())
-                try:
-                    await self.client.put(f"{self.settings}{number}", self.load.value)
-                    self.counts["changes"] += 1
-                except AssentError:
-                    self.counts["failed"] += 1
-            await self.reach("events", self.counts["changes"] * self.size)
-        else:
-            await (insist(self.audit) if order == "audit" else asyncio.sleep(seconds))
-
-    async def obey(self) -> None:
-        self.start(self.count_deleted())
-        print("{}", flush=True)
-        while line := await asyncio.to_thread(sys.stdin.readline):
-            order, is_late = json.loads(line), False
-            try:
-                async with asyncio.timeout(order.pop("deadline")):
-                    await self.carry_out(**order)
-            except TimeoutError:
-                is_late = True
-            print(json.dumps(self.counts | {"late": is_late}), flush=True)
-
-
 async def main(job: str) -> None:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(most_files, 1 << 16), most_files))  # for many clients
     load = Load(SimpleNamespace(**json.loads(job)))
     await load.fill()
-    if load.job.work == "fleet":
-        await Fleet(load).obey()
-        os._exit(0)  # the cluster ends next, and an overloaded one would keep each client waiting
     await asyncio.gather(load.report(), *map(load.call, range(load.job.callers)))
     await asyncio.gather(*(client.close() for client in load.clients))
 

@@ -2,8 +2,7 @@
 
 The speed of a virtual machine can change between the two trials of a ratio, so each run counts with the
 median of its rounds. It also drifts, so the runs must be ten minutes apart. A page marks each table with two
-comments. A part that the runs did not measure keeps its figures. A fleet's rounds take minutes each, so one
-file of `python -m bench.deployed.fleet` is enough.
+comments. A part that the runs did not measure keeps its figures.
 """
 
 import re
@@ -15,7 +14,7 @@ from typing import Final
 
 from bench.deployed.programs import ROOT
 from bench.deployed.results import PUBLISHED, Part, read_parts, write_parts
-from bench.deployed.rows import FLEET_ROWS, ROWS
+from bench.deployed.rows import ROWS
 from bench.deployed.tables import headline, table
 
 PAGES: Final = (ROOT / "README.md", ROOT / "bench" / "README.md")
@@ -32,8 +31,6 @@ def with_figures(page: str, parts: dict[str, Part]) -> str:
         opening, name, closing = found.groups()
         if name == "headline":
             text = headline(parts)
-        elif name not in parts:
-            return f"{opening}{closing}"
         else:
             about = parts[name].circumstances
             said = "Measured in the same runs as the table above." if about == last_about else about
@@ -46,8 +43,6 @@ def with_figures(page: str, parts: dict[str, Part]) -> str:
 def merged(runs: list[Part]) -> Part:
     """Returns one part with the median round of each run."""
     first = runs[0]
-    if len(runs) == 1:
-        return first
     rows = [
         replace(
             same[0],
@@ -72,28 +67,23 @@ def objections(parts: dict[str, Part]) -> list[str]:
     for name, part in parts.items():
         found += part.left_out
         found += [f"{row.name}: {failure}" for row in part.rows for failure in row.failures]
-        # The part `sizes` has the fleets that its run was asked for.
-        wanted = [row.name for row in (*ROWS, *FLEET_ROWS) if row.part == name]
-        if name != "sizes" and [row.name for row in part.rows] != wanted:
+        if [row.name for row in part.rows] != [row.name for row in ROWS if row.part == name]:
             found.append(f"the part `{name}` lacks rows")
         pauses = [later - earlier for earlier, later in pairwise(part.began_at)]
-        if name in ("fleet", "sizes") and not pauses:
-            if name == "fleet" and any(len(row.ratios) < MIN_RUNS for row in part.rows):
-                found.append(f"each phase of a fleet takes {MIN_RUNS} rounds beside etcd")
-        elif len(part.began_at) < MIN_RUNS or min(pauses) < MIN_APART_SECONDS:
+        if len(part.began_at) < MIN_RUNS or min(pauses) < MIN_APART_SECONDS:
             found.append(f"it takes {MIN_RUNS} runs that begin at least ten minutes apart")
     return list(dict.fromkeys(found))
 
 
 def main(files: list[Path]) -> str | None:
     if not files or not all(file.is_file() for file in files):
-        return "name the files that `python -m bench.deployed` or its `.fleet` has written with --output"
+        return "name the files that `python -m bench.deployed` has written with --output"
     runs: dict[str, list[Part]] = {}
     for file in files:
         for name, part in read_parts(file).items():
             runs.setdefault(name, []).append(part)
     if any(len({tuple(row.name for row in run.rows) for run in same}) > 1 for same in runs.values()):
-        return "these runs have different rows: give each the same --rows, or the same sizes"
+        return "these runs have different rows: give each the same --rows"
     parts = {name: merged(same) for name, same in runs.items()}
     all_rows = [row for same in runs.values() for run in same for row in run.rows]
     failures = [f"{row.name}: {failure}" for row in all_rows for failure in row.failures]  # of any round

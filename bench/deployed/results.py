@@ -1,17 +1,15 @@
 """What a run has measured, and its file. The file keeps the figures of every round."""
 
 import json
-from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from statistics import median_low
-from typing import Final, Literal
+from typing import Final
 
 from bench.deployed.trials import Figures
 
 _DIRECTORY: Final = Path(__file__).resolve().parents[1] / "results"
 LAST_RUN: Final = _DIRECTORY / "last-run.json"
-LAST_FLEET: Final = _DIRECTORY / "last-fleet.json"
 PUBLISHED: Final = _DIRECTORY / "deployed.json"  # what the pages show
 
 
@@ -49,11 +47,6 @@ class Measured:
         if self.goal is None or self.ratio is None:
             return False
         return self.ratio < self.goal if self.figure == "rate" else self.ratio > self.goal
-
-    def harm(self, side: Literal["ours", "base"]) -> str:
-        """Returns the harm to a fleet in all rounds together, so that no median hides it."""
-        total = sum((Counter(each.harm) for each in getattr(self, side)), Counter[str]())
-        return ", ".join(f"{count} {name}" for name, count in total.items())
 
     @property
     def failures(self) -> list[str]:

@@ -9,9 +9,9 @@ type Protocol = Literal["etcd", "own"]
 
 @dataclass(slots=True, frozen=True)
 class Load:
-    """What a load program does. Each caller has one request in flight, or is a program of a fleet."""
+    """What a load program does. Each caller has one request in flight."""
 
-    work: Literal["put", "get", "update", "list", "lock", "lease", "idle", "fleet"]
+    work: Literal["put", "get", "update", "list", "lock", "lease", "idle"]
     callers: int = 64
     keys: int = 512  # written before the load begins; at least one for each caller that writes
     value_bytes: int = 256
@@ -99,9 +99,6 @@ _BESIDE_LEARNERS: Final = (
     ("list of 500, 4 callers", LIST),
 )
 LEARNERS: Final = 2
-FLEETS: Final[dict[Protocol, int]] = {"etcd": 1000, "own": 300}  # Assent's clients share one Python process
-PHASE_SECONDS: Final = 10
-CHANGES_A_SECOND: Final = 20
 
 
 def _idle() -> list[Row]:
@@ -155,27 +152,6 @@ def _learners() -> list[Row]:
 
 
 ROWS: Final = (*_idle(), *_speed(), *_neighbours(), *_growth(), *_learners())
-
-
-def fleet_rows(protocol: Protocol, size: int, seconds: int = PHASE_SECONDS) -> list[Row]:
-    """Returns a row for each phase. The goals are multiples of etcd's processor time, for the usual sizes."""
-    load = Load("fleet", callers=size, keys=0, connections=1)
-    ours, etcd = Trial("assent", protocol, load), Trial("etcd", "etcd", load)
-    goals = {
-        "all start at once": 1.3,
-        f"{seconds} s at rest": 1.3 if protocol == "etcd" else 1.5,
-        "one change reaches all": None,
-        f"{seconds * CHANGES_A_SECOND} changes, {CHANGES_A_SECOND} a second": 0.5,
-    }
-    clients = "clients of etcd" if protocol == "etcd" else "own clients"
-    is_usual = (size, seconds) == (FLEETS[protocol], PHASE_SECONDS)
-    return [
-        Row("fleet", f"{size} {clients}: {phase}", ours, etcd, "cpu_us", goal if is_usual else None)
-        for phase, goal in goals.items()
-    ]
-
-
-FLEET_ROWS: Final = tuple(row for protocol, size in FLEETS.items() for row in fleet_rows(protocol, size))
 
 
 def chosen_rows(words: list[str]) -> list[Row]:

@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from pathlib import Path
@@ -49,7 +49,7 @@ class Site:
 
 
 @contextlib.contextmanager
-def site_for(chosen: argparse.Namespace, rows: Sequence[Row]) -> Iterator[Site]:
+def _site_for(chosen: argparse.Namespace, rows: Sequence[Row]) -> Iterator[Site]:
     trials = [trial for row in rows for trial in (row.ours, row.base)]
     with data_directory(chosen.directory) as directory, contextlib.ExitStack() as stack:
         site = Site(directory.resolve(), {"assent": chosen.assent})
@@ -79,7 +79,7 @@ def site_for(chosen: argparse.Namespace, rows: Sequence[Row]) -> Iterator[Site]:
 
 
 @contextlib.contextmanager
-def started(site: Site, side: Side) -> Iterator[Cluster]:
+def _started(site: Site, side: Side) -> Iterator[Cluster]:
     kind = Etcd if side == "etcd" else Assent
     certificates = site.directory if site.go_load else None
     first = 0 if side == "assent" else _SERVERS
@@ -102,7 +102,7 @@ def _one_turn(site: Site, trials: dict[Trial, str], seconds: float) -> Iterator[
     loads = [(trial.load, trial.heavy) for trial in trials]
     with contextlib.ExitStack() as stack:
         sides = dict.fromkeys(trial.side for trial in trials)
-        clusters = {side: stack.enter_context(started(site, side)) for side in sides}
+        clusters = {side: stack.enter_context(_started(site, side)) for side in sides}
         for trial in sorted(trials, key=lambda each: (loads.index((each.load, each.heavy)), each.protocol)):
             if trial.load.work != "idle":  # a cluster that has just woken is not idle
                 run_only(clusters[trial.side], clusters.values())
@@ -156,7 +156,7 @@ def _program(text: str) -> Path:
     return Path(text).absolute()
 
 
-def shared_options(command: str, description: str | None, output: Path | None) -> argparse.ArgumentParser:
+def shared_options(command: str, description: str | None) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=command, description=description)
     add = parser.add_argument
     add("--rounds", type=int, default=3, help="the medians count (default 3)")
@@ -165,8 +165,6 @@ def shared_options(command: str, description: str | None, output: Path | None) -
     add("--beside", type=_program, metavar="PROGRAM", help="compare with another .venv/bin/assent, not etcd")
     add("--etcd", type=_program, metavar="PROGRAM", help="default: $ETCD, or that of `make newest-etcd`")
     add("--directory", type=Path, help="where the nodes' data go while it runs (default: temporary)")
-    if output is not None:
-        add("--output", type=Path, default=output, help=f"default: bench/results/{output.name}")
     return parser
 
 
@@ -180,8 +178,9 @@ def checked(parser: argparse.ArgumentParser, arguments: Sequence[str]) -> argpar
 
 
 def _arguments(arguments: Sequence[str]) -> argparse.Namespace:
-    parser = shared_options("python -m bench.deployed", __doc__, LAST_RUN)
+    parser = shared_options("python -m bench.deployed", __doc__)
     add = parser.add_argument
+    add("--output", type=Path, default=LAST_RUN, help=f"default: bench/results/{LAST_RUN.name}")
     add("--seconds", type=float, default=1.5, help="of a trial; twice that beside a heavy user (default 1.5)")
     parts = ", ".join(dict.fromkeys(row.part for row in ROWS))
     only = f"only rows with a word in their name or part: {parts}"
@@ -194,13 +193,10 @@ def _arguments(arguments: Sequence[str]) -> argparse.Namespace:
     return chosen
 
 
-def measured_parts(
-    chosen: argparse.Namespace,
-    rows: Sequence[Row],
-    measure: Callable[[Site, Sequence[Row], argparse.Namespace], list[Measured]],
-) -> dict[str, Part]:
+def _measured_parts(chosen: argparse.Namespace) -> dict[str, Part]:
+    rows = [beside_other(row) if chosen.beside else row for row in chosen_rows(chosen.rows)]
     began_at = time.time()
-    with site_for(chosen, rows) as site:
+    with _site_for(chosen, rows) as site:
         for reason in site.left_out:
             say(f"Left out: {reason}.")
         rounds = f"Medians of {chosen.rounds} rounds" if chosen.rounds > 1 else "One round"
@@ -208,7 +204,7 @@ def measured_parts(
             f"{rounds} of {chosen.seconds:g} s on {date.today()}, Assent {_commit(chosen.assent)}. "
         )
         circumstances += f"All hosts share {machine(site.directory)}."
-        results = measure(site, [row for row in rows if site.can_run(row.ours)], chosen)
+        results = _measure(site, [row for row in rows if site.can_run(row.ours)], chosen)
     etcd = etcd_version(site.servers["etcd"]) if "etcd" in site.servers else "etcd"
     peer = f"Assent {_commit(chosen.beside)}" if chosen.beside else etcd
     parts: dict[str, Part] = {}
@@ -225,15 +221,11 @@ def prepare_process() -> None:
         del os.environ[name]  # these would change the settings of the servers
 
 
-def conduct(
-    chosen: argparse.Namespace,
-    run: Callable[[argparse.Namespace], dict[str, Part]],
-    complaints: Callable[[Sequence[Measured]], Iterable[str]] = lambda _: (),
-) -> int:
-    """Runs a benchmark, writes and prints its results, and returns the exit code."""
+def main(arguments: Sequence[str]) -> int:
+    chosen = _arguments(arguments)
     prepare_process()
     try:
-        parts = run(chosen)
+        parts = _measured_parts(chosen)
     except Failed as failure:
         say(str(failure))
         return 1
@@ -243,7 +235,7 @@ def conduct(
     for name, part in parts.items():
         print(f"\n### {TITLES[name]}\n\n{table(name, part)}")
     rows = [row for part in parts.values() for row in part.rows]
-    found = list(complaints(rows))
+    found = []
     for row in rows:
         found += [f"{row.part}: {row.name}: {failed}" for failed in row.failures]
         if row.is_missed:
@@ -251,12 +243,3 @@ def conduct(
     for line in found:
         print(line)
     return int(not rows or bool(found))
-
-
-def _run(chosen: argparse.Namespace) -> dict[str, Part]:
-    rows = [beside_other(row) if chosen.beside else row for row in chosen_rows(chosen.rows)]
-    return measured_parts(chosen, rows, _measure)
-
-
-def main(arguments: Sequence[str]) -> int:
-    return conduct(_arguments(arguments), _run)

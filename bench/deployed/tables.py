@@ -14,8 +14,6 @@ TITLES: Final = {
     "neighbours": "A quiet user beside a heavy one",
     "growth": "Ten times as much",
     "learners": "What two learners cost the leader",
-    "fleet": "A fleet of programs",
-    "sizes": "Fleets on Assent alone",
 }
 # Locks are among them because their ratio is the worst.
 _HEADLINE_ROWS: Final = (
@@ -120,19 +118,6 @@ def _learners(row: Measured) -> Sequence[str]:
     return row.name, *_pair(row, "voter_us"), _ratio(row), *_pair(row, "rate")
 
 
-def _fleet(row: Measured) -> Sequence[str]:
-    seconds, memory = (" / ".join(_pair(row, figure)) for figure in ("seconds", "memory_mib"))
-    sides = ("Assent", row.harm("ours")), ("{peer}", row.harm("base"))
-    harm = "; ".join(f"{side}: {said}" for side, said in sides if said) or "nothing"
-    return row.name, *_pair(row, "cpu_us", 1e6), _ratio(row), seconds, memory, harm
-
-
-def _sizes(row: Measured) -> Sequence[str]:
-    units = ("seconds", 1), ("cpu_us", 1e6), ("cpu_us", 1e3 * row.ours[0].programs), ("memory_mib", 1)
-    return row.name, *(_number(row.ours, *each) for each in units), row.harm("ours") or "nothing"
-
-
-_WRONG: Final = "what went wrong"
 _SPEED_HEADER: Final = (
     "workload",
     "Assent, ops/s",
@@ -148,8 +133,6 @@ _LATENCY_FORM: Final = (
 )
 _FORMS: Final[dict[str, tuple[Sequence[str], Callable[[Measured], Sequence[str]]]]] = {
     "idle": (("three idle hosts", "Assent", "{peer}", "ratio"), _idle),
-    "fleet": (("phase", "Assent, processor s", "{peer}", "ratio", "seconds", "MiB", _WRONG), _fleet),
-    "sizes": (("phase", "seconds", "processor s", "processor ms a program", "MiB", _WRONG), _sizes),
     "proxy": (_SPEED_HEADER, _speed),
     "own": (_SPEED_HEADER, _speed),
     "neighbours": (

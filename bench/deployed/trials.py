@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO, Any
 
@@ -27,7 +27,7 @@ _HEAVY_STRETCH = 2  # beside a flood, answers are few and come in bursts: so mea
 
 @dataclass(slots=True)
 class Figures:
-    """The result of a trial. Processor times are microseconds for one operation, idle second or phase."""
+    """The result of a trial. Processor times are microseconds for one operation or idle second."""
 
     rate: float
     p50_ms: float
@@ -41,12 +41,7 @@ class Figures:
     heavy_rate_alone: float | None = None
     heavy_errors: int = 0  # under overload, refusals are no fault
     foreign_cores: float = 0.0  # used by other programs meanwhile, or withheld from a virtual machine
-
-    memory_mib: float = 0.0  # of all servers, if they are idle or serve a fleet
-
-    programs: int = 0  # in the fleet
-    seconds: float = 0.0  # that its phase took
-    harm: dict[str, int] = field(default_factory=dict)  # such as {"leases lost": 2}
+    memory_mib: float = 0.0  # of all servers, if they are idle
 
     @property
     def is_disturbed(self) -> bool:
@@ -121,13 +116,13 @@ class Runner:
         if trial.load.work == "idle":
             return self._measure_idle()
         if trial.heavy is None:
-            with self.program(trial, trial.load, USERS[0]) as only:
+            with self._program(trial, trial.load, USERS[0]) as only:
                 return self._measure(only, trial.load, self.seconds)
         seconds = self.seconds * _HEAVY_STRETCH
         # The quiet program starts first: beside a flood, that would take seconds.
         with (
-            self.program(trial, trial.load, USERS[1]) as quiet,
-            self.program(trial, trial.heavy, USERS[0]) as heavy,
+            self._program(trial, trial.load, USERS[1]) as quiet,
+            self._program(trial, trial.heavy, USERS[0]) as heavy,
         ):
             heavy.window()
             figures = self._measure(quiet, trial.load, seconds)
@@ -179,7 +174,7 @@ class Runner:
         )
 
     @contextlib.contextmanager
-    def program(self, trial: Trial, load: Load, user: str) -> Iterator[Program]:
+    def _program(self, trial: Trial, load: Load, user: str) -> Iterator[Program]:
         cluster = self.cluster
         job: dict[str, object] = asdict(load) | {"prefix": f"/registry/{user}-{load.work}-{load.keys}/"}
         voters = cluster.hosts[:VOTERS]

@@ -127,7 +127,7 @@ def complaints(name: str, usual: Cost, large: Cost) -> Iterator[str]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = run.shared_options("python -m bench.growth", __doc__, None)
+    parser = run.shared_options("python -m bench.growth", __doc__)
     parser.add_argument(
         "--axes", nargs="+", choices=AXES, default=[*AXES], metavar="NAME", help=" ".join(AXES)
     )

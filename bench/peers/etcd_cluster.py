@@ -20,8 +20,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-import psutil
-
 from kvstore.testing.ports import free_ports
 
 START_SECONDS = 30.0
@@ -144,9 +142,6 @@ class EtcdCluster:
     def data_directory(self, name: str) -> Path:
         return self.directory / name
 
-    def resident_bytes(self, name: str) -> int:
-        return int(psutil.Process(self._processes[name].pid).memory_info().rss)
-
     def leader(self) -> str | None:
         """Returns the name of the node that says it leads, or None."""
         for name in self._processes:
@@ -163,10 +158,6 @@ class EtcdCluster:
                 return name
             time.sleep(0.1)
         raise EtcdFailed(f"no etcd leader after {timeout_seconds:.0f} s: see {self.directory}/*.log")
-
-    def revision(self, url: str) -> int:
-        """Returns the store's revision on the node at `url`."""
-        return int(call(url, "kv/range", {"key": encoded(b"/")})["header"]["revision"])
 
 
 def put_once(url: str, key: bytes, value: bytes, timeout_seconds: float) -> bool:

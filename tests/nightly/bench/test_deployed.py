@@ -14,7 +14,7 @@ from bench.deployed import publish, tables
 from bench.deployed.clusters import run_only
 from bench.deployed.programs import ROOT
 from bench.deployed.results import PUBLISHED, Measured, Part, read_parts
-from bench.deployed.rows import FLEET_ROWS, ROWS, WATCHED
+from bench.deployed.rows import ROWS, WATCHED
 from bench.deployed.trials import Figures, Window
 
 RUN = [sys.executable, "-m", "bench.deployed", "--rounds", "1"]
@@ -80,15 +80,14 @@ def test_the_pages_show_the_figures_that_were_measured(page):
     assert publish.with_figures(text, parts) == text
     for part in parts.values():
         for row in part.rows:
-            row.ours = [replace(each, programs=row.ours[0].programs) for each in figures(1.0)]
+            row.ours = figures(1.0)
     assert publish.with_figures(text, parts) != text
 
 
 def test_the_published_figures_are_whole_and_have_the_goals_of_today():
     parts = read_parts(PUBLISHED)
     assert publish.objections(parts) == []
-    goals = {(row.part, row.name): row.goal for row in (*ROWS, *FLEET_ROWS)}
-    goals |= {("sizes", row.name): None for row in parts["sizes"].rows}  # these are compared with nothing
+    goals = {(row.part, row.name): row.goal for row in ROWS}
     assert all(row.goal == goals[name, row.name] for name, part in parts.items() for row in part.rows)
 
 

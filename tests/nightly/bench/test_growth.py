@@ -35,5 +35,5 @@ def test_each_axis_of_the_own_client_runs_at_small_sizes(name, monkeypatch):
     monkeypatch.setitem(AXES, name, AXES[name]._replace(sizes=(2, 4), rest_seconds=0.01))
     monkeypatch.setattr(growth, "SETTLE_SECONDS", 0)
     monkeypatch.setattr(growth, "OPERATIONS", 3)
-    chosen = growth.run.shared_options("", "", None).parse_args(["--rounds", "1"])
+    chosen = growth.run.shared_options("", "").parse_args(["--rounds", "1"])
     assert [len(costs) for costs in growth.measure(name, chosen)] == [1, 1]
