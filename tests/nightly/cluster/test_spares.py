@@ -5,6 +5,7 @@ from pathlib import Path
 from shutil import unpack_archive
 
 from kvstore.client import AsyncClient, Membership
+from tests.harness.members import roles
 from tests.harness.process_cluster import ROOT
 from tests.promises.golden.releases import PROGRAM
 from tests.system.cluster.growing import GrowingCluster
@@ -27,10 +28,6 @@ class MixedCluster(GrowingCluster):
 async def add_spare(endpoints: list[str], name: str, where: str) -> Membership:
     async with AsyncClient(endpoints) as client:
         return await client.cluster.add_member(name, where, spare=True)
-
-
-def roles(membership: Membership) -> dict[str, str]:
-    return {member.name: member.role for member in membership.members}
 
 
 def test_a_node_of_the_last_release_goes_on_beside_a_spare_and_follows_when_that_takes_over(

@@ -11,16 +11,13 @@ import pytest
 
 from kvstore import protocol
 from kvstore.cli import exit_codes
-from kvstore.client import AsyncClient, Client, Membership
+from kvstore.client import AsyncClient, Client
 from kvstore.errors import AssentError, ChangeRefused
+from tests.harness.members import roles
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.system.cluster.growing import GrowingCluster, Load, assent, local_read
 
 WAIT_SECONDS = 20.0
-
-
-def roles(membership: Membership) -> dict[str, str]:
-    return {member.name: member.role for member in membership.members}
 
 
 @pytest.mark.nightly

@@ -1,14 +1,7 @@
 """The end of a turn: actors do what nobody waits for, once all answers have left."""
 
-from actors import Actor, Address, ManualClock, System
-from tests.unit.actors.world import Client, MemoryWorld, Note, Recorder, World, make_codec
-
-
-def make_system(world: World, *actors: Actor, clock: ManualClock | None = None) -> System:
-    system = System("n1", world.transport(), clock or ManualClock(), make_codec())
-    for actor in actors:
-        system.add(actor)
-    return system
+from actors import Address, ManualClock
+from tests.unit.actors.world import Client, MemoryWorld, Note, Recorder, World, make_system
 
 
 class TurnEnder(Recorder):

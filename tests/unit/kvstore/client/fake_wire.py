@@ -208,3 +208,8 @@ class Desk:
 
 def endpoint_of(name: str) -> str:
     return f"tcp://{name}:1"
+
+
+def error_of(call: Call) -> type[Exception] | type[None]:
+    assert call.done
+    return type(call.error)

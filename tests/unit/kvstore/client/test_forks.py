@@ -5,7 +5,7 @@ import copy
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 
 import pytest
 
@@ -18,12 +18,6 @@ from tests.unit.kvstore.client.forked_child import told_by_child
 from tests.unit.project.tree import ROOT
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def sessions(cluster: FakeCluster) -> int:

@@ -3,7 +3,7 @@
 import asyncio
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import msgpack
 import pytest
@@ -27,12 +27,6 @@ from kvstore.system.lease_clock import lease_now
 from tests.harness.client_clock import ClientClock
 from tests.harness.waiting import wait_for
 from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def keepalives(cluster: FakeCluster) -> list[list[int]]:

@@ -9,22 +9,9 @@ import pytest
 from kvstore import protocol
 from kvstore.client import AsyncClient, Client, Compacted
 from tests.harness.waiting import WAIT_SECONDS, wait_for
-from tests.unit.kvstore.client.fake_server import FakeCluster
 from tests.unit.kvstore.client.forked_child import told_by_child
 
 PUTS = [protocol.put_body(0, 0, 0, b"/a", value) for value in (b"1", b"2")]
-
-
-@pytest.fixture
-def cluster():
-    with FakeCluster(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
 
 
 def callers():

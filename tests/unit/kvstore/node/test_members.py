@@ -12,7 +12,6 @@ from kvstore.protocol.admin import (
     DemoteMember,
     Initialise,
     ListMembers,
-    Membership,
     MoveLeader,
     PromoteMember,
     RemoveMember,
@@ -23,19 +22,12 @@ from kvstore.protocol.admin import (
     encode_admin,
     split_address,
 )
+from tests.harness.members import roles, voters
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 
 
 def put(key: bytes, value: bytes) -> bytes:
     return protocol.put_body(0, 0, 0, key, value)
-
-
-def roles(membership: Membership) -> dict[str, str]:
-    return {member.name: member.role for member in membership.members}
-
-
-def voters(*names: str) -> dict[str, str]:
-    return dict.fromkeys(names, "voter")
 
 
 def add(name: str, *, stays_learner: bool = False) -> AddMember:

@@ -11,7 +11,6 @@ from kvstore.protocol.admin import (
     AdminRequest,
     DemoteMember,
     ListMembers,
-    Membership,
     MoveLeader,
     PromoteMember,
     ReplaceMember,
@@ -19,17 +18,10 @@ from kvstore.protocol.admin import (
     UpdateMember,
 )
 from raft import Configuration
+from tests.harness.members import roles, voters
 from tests.harness.memory_cluster import MemoryCluster, peer_of
 
 AFTER_SECONDS = 3
-
-
-def roles(membership: Membership) -> dict[str, str]:
-    return {member.name: member.role for member in membership.members}
-
-
-def voters(*names: str) -> dict[str, str]:
-    return dict.fromkeys(names, "voter")
 
 
 def with_spares(seed: int, *spares: str, size: int = 3) -> MemoryCluster:

@@ -1,14 +1,13 @@
-"""Both clients, before a cluster whose leader and losses the tests decide."""
+"""A cluster whose leader and losses the tests decide."""
 
 from contextlib import contextmanager
 
 import pytest
 
-from kvstore.client import Client
 from kvstore.client.blocking import lowlevel
 from tests.harness.waiting import wait_for
 from tests.unit.kvstore.client.fake_server import Plan
-from tests.unit.kvstore.recipes.either_client import CLIENTS, WAIT_SECONDS, EitherClient, in_thread
+from tests.unit.kvstore.recipes.either_client import WAIT_SECONDS, in_thread
 from tests.unit.kvstore.recipes.timed_cluster import TimedCluster
 
 
@@ -16,19 +15,6 @@ from tests.unit.kvstore.recipes.timed_cluster import TimedCluster
 def cluster():
     with TimedCluster(lambda: lowlevel.time.time()) as cluster:
         yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
-@pytest.fixture(params=CLIENTS)
-def either(request, cluster):
-    either = EitherClient(request.param, cluster.endpoints)
-    yield either
-    either.close()
 
 
 @pytest.fixture(params=[Plan.CUT_AFTER, Plan.DIE_AFTER], ids=["lost answer", "killed leader"])

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from kvstore.protocol import KeyValue, prefix_range
 from kvstore.store.store import Store
 from kvstore.store.versions import change_events, change_revision
+from tests.unit.kvstore.store.dumb_store import in_range
 
 
 def filled(*keys: bytes) -> Store:
@@ -163,12 +164,6 @@ def test_any_history_leaves_what_a_plain_model_leaves(
     assert store.range(low, high).records == expected
     assert store.range(b"\x00", b"\x00").records == [model[k] for k in sorted(model)]
     assert len(store) == len(model)
-
-
-def in_range(candidate: bytes, key: bytes, range_end: bytes) -> bool:
-    if not range_end:
-        return candidate == key
-    return candidate >= key and (range_end == b"\x00" or candidate < range_end)
 
 
 def test_the_digest_tells_any_two_states_apart() -> None:

@@ -9,12 +9,7 @@ import pytest
 from kvstore import errors, protocol
 from kvstore.client.engine.watching.manager import MAX_BATCHES, WatchPhase
 from kvstore.protocol import prefix_range
-from kvstore.protocol import watch as watch_frames
-from tests.unit.kvstore.watch.watch_desk import Frame, WatchDesk
-
-
-def has_events(frame: Frame) -> bool:
-    return len(frame) == 3 and frame[2] != watch_frames.encode_events([])
+from tests.unit.kvstore.watch.watch_desk import WatchDesk, has_events
 
 
 @pytest.mark.parametrize("loss", ["none", "first", "all"])

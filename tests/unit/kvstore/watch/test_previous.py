@@ -15,14 +15,10 @@ from kvstore.protocol import watch as watch_frames
 from kvstore.protocol.watch import stream_topic
 from kvstore.store.versions import full_events
 from tests.unit.kvstore.state_machine.machine_log import Log
-from tests.unit.kvstore.watch.watch_desk import Frame, WatchDesk
+from tests.unit.kvstore.watch.watch_desk import WatchDesk, has_events
 
 APP = prefix_range(b"/app/")
 FULL = stream_topic(*APP, is_full=True)
-
-
-def has_events(frame: Frame) -> bool:
-    return len(frame) == 3 and frame[2] != watch_frames.encode_events([])
 
 
 def before(event: Event) -> bytes | None:

@@ -10,6 +10,7 @@ import msgpack
 from kvstore import protocol
 from kvstore.client.engine.watching.manager import Watch, WatchManager, WatchPhase
 from kvstore.client.results import WatchBatch
+from kvstore.protocol import watch as watch_frames
 from kvstore.state_machine.state_machine import StoreMachine
 from kvstore.store.change_history import MAX_SCANNED_VERSIONS
 from kvstore.watch.hub import MAX_STREAMS, Audience, WatchHub
@@ -216,3 +217,7 @@ class WatchDesk(Desk):
 
     def revisions(self, watch: Watch) -> list[int]:
         return [batch.revision for batch in self.taken(watch)]
+
+
+def has_events(frame: Frame) -> bool:
+    return len(frame) == 3 and frame[2] != watch_frames.encode_events([])

@@ -5,23 +5,20 @@ must tell the history that was acknowledged, perhaps more of what was appended, 
 """
 
 import errno
-from pathlib import Path
 from random import Random
 
 import pytest
 
 import raft.disk.snapshot_files
 from raft.core.entries import EntryBatch, HardState, Recovered
-from raft.disk.data_directory import DataDirectory
 from raft.disk.durable_end import DURABLE_END_NAME
 from raft.disk.wal import WriteAheadLog
 from raft.storage import CorruptSnapshot, StorageFailed, snapshot_content
 from tests.simulator.faults.script import Known, past_of, state_of
 from tests.unit.raft.disk.simulated import PowerLoss, SimulatedDisk, compact_wholly
+from tests.unit.raft.disk.wal_life import HOME, open_log
 
-HOME = Path("/data")
 WAL = HOME / "wal"
-SEGMENT_BYTES = 2048
 COMMANDS = 30
 
 
@@ -104,10 +101,6 @@ class Life:
 
     def check(self, found: Known) -> None:
         assert found in self.history[self.acknowledged :], (self.acknowledged, found)
-
-
-def open_log(disk: SimulatedDisk) -> WriteAheadLog:
-    return DataDirectory(HOME, "cluster", "n1", disk).open_log(segment_bytes=SEGMENT_BYTES)
 
 
 def recover(disk: SimulatedDisk) -> tuple[Known, Recovered]:

@@ -24,6 +24,7 @@ from raft.disk.segment import (
 from raft.disk.wal import MAX_RECORD_BYTES, WriteAheadLog
 from raft.storage import CorruptLog, MemoryStorage, WrongDirectory
 from tests.unit.raft.disk.simulated import write
+from tests.unit.raft.disk.wal_life import batch
 
 WHO = Identity("cluster", "n1")
 
@@ -62,10 +63,6 @@ def settle(log: WriteAheadLog, files: CountingFiles) -> None:
         log.check_space()
         if not files.calls:
             return
-
-
-def batch(first_index: int, *bodies: bytes, term: int = 1) -> EntryBatch:
-    return EntryBatch(first_index, [(term, 1, body) for body in bodies])
 
 
 def bodies(recovered: Recovered) -> list[bytes]:

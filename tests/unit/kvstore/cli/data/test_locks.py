@@ -47,12 +47,6 @@ def cluster() -> Iterator[FakeCluster]:
         yield cluster
 
 
-@pytest.fixture
-def client(cluster: FakeCluster) -> Iterator[Client]:
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
 def queued(client: Client, name: str = "/lock/") -> list[bytes]:
     return [item.key for item in client.prefix(name, sort_by="create").items]
 

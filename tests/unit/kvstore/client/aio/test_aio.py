@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
@@ -12,12 +12,6 @@ from kvstore import errors, protocol
 from kvstore.client import AsyncClient, AsyncWatch, PutResult, State, WatchBatch
 from tests.harness.client_clock import ClientClock
 from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def run(cluster: FakeCluster, scenario: Callable[[AsyncClient], Awaitable[None]], **options: Any) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-from collections.abc import Iterator
 
 import pytest
 
@@ -10,12 +9,6 @@ from kvstore import protocol
 from kvstore.client import AsyncClient, HeldByAnother
 from tests.harness.waiting import WAIT_SECONDS
 from tests.unit.kvstore.client.fake_server import FakeCluster
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def test_one_client_for_several_runs_keeps_its_session(cluster: FakeCluster) -> None:

@@ -2,7 +2,6 @@
 
 import os
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -15,12 +14,6 @@ from tests.harness.client_clock import ClientClock, wait_for_end_of_connection
 from tests.harness.waiting import WAIT_SECONDS, wait_for
 from tests.nobody import nobody
 from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def test_each_operation_answers_with_what_the_store_did(cluster: FakeCluster) -> None:

@@ -24,12 +24,6 @@ SIGNAL_SECONDS = 0.001  # between two signals
 
 
 @pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture
 def client(cluster: FakeCluster) -> Iterator[Client]:
     with Client(cluster.endpoints, timeout_seconds=WAIT_SECONDS) as client:
         yield client

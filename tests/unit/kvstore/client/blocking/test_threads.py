@@ -3,7 +3,6 @@
 import select
 import threading
 import time
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,12 +15,6 @@ from kvstore.system.this_system import READABLE
 from tests.harness.waiting import wait_for
 from tests.nobody import nobody
 from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def test_a_listener_may_call_the_client(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

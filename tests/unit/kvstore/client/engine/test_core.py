@@ -7,20 +7,14 @@ from kvstore import errors, protocol
 from kvstore.client import State
 from kvstore.client.engine.calls.session import WINDOW
 from kvstore.client.engine.calls.session_opener import RESTED_SECONDS
-from kvstore.client.ops.call import Call
 from kvstore.protocol import OK
-from tests.unit.kvstore.client.fake_wire import Desk, endpoint_of
+from tests.unit.kvstore.client.fake_wire import Desk, endpoint_of, error_of
 
 LARGE = b"x" * (1 << 20)
 
 
 def sequences(calls: list[list[object]]) -> list[object]:
     return [body[1] for body in calls]
-
-
-def error_of(call: Call) -> type[Exception] | type[None]:
-    assert call.done
-    return type(call.error)
 
 
 # ---------------------------------------------------------------- the way of a write

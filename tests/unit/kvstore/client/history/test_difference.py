@@ -6,28 +6,14 @@ import random
 import pytest
 
 from kvstore import errors
-from kvstore.client import AsyncClient, Client, Operation
+from kvstore.client import AsyncClient, Operation
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.history import difference
 from kvstore.client.history.past import differences
 from kvstore.state_machine.history import reads
 from tests.harness.draws import draws
-from tests.unit.kvstore.client.fake_server import FakeCluster
 
 KEYS = ("/app", "/app/000", "/app/001", "/app/a", "/app/a/b", "/app-x", "/app0")
-
-
-@pytest.fixture
-def cluster():
-    with FakeCluster(1) as cluster:
-        cluster.tell_time(1_900_000_000)
-        yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints, timeout_seconds=30) as client:
-        yield client
 
 
 def fill(client, count):

@@ -8,7 +8,7 @@ import pytest
 
 from kvstore import errors, protocol
 from kvstore.cli.history import saved_plans
-from kvstore.client import AsyncClient, Client, KeyValue, Operation, Stamp
+from kvstore.client import AsyncClient, KeyValue, Operation, Stamp
 from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.client.history import log, undo
 from kvstore.client.ops.call import each_call
@@ -25,12 +25,6 @@ def cluster():
     with FakeCluster(1) as cluster:
         cluster.tell_time(SECONDS)
         yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints, timeout_seconds=30) as client:
-        yield client
 
 
 def state(client, path="/"):

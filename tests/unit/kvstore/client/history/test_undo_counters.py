@@ -2,16 +2,7 @@
 
 import pytest
 
-from kvstore.client import Client
 from kvstore.recipes import Counter
-from tests.unit.kvstore.client.fake_server import FakeCluster
-
-
-@pytest.fixture
-def client():
-    with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
-        cluster.tell_time(1_900_000_000)
-        yield client
 
 
 @pytest.fixture

@@ -9,24 +9,16 @@ from itertools import combinations, count
 
 import pytest
 
-from kvstore.client import Client, Operation
+from kvstore.client import Operation
 from kvstore.client.history import list_items, undo
 from kvstore.client.history_results import IMPORT_MARK, MIXES
 from kvstore.client.ops.pieces import Pieces
 from kvstore.errors import PermissionDenied
 from tests.harness.draws import draws
-from tests.unit.kvstore.client.fake_server import FakeCluster
 
 PATHS = (f"/p{number}/l" for number in count())
 FIELDS = {"/weight": "123", "/tls": ("true", "false"), "/zone": ("east", "west")}
 BOB, GUEST, ADMIN = {"/name": "bob"}, {"/name": "guest"}, {"/admin": "true"}
-
-
-@pytest.fixture(scope="module")
-def client():
-    with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
-        cluster.tell_time(1_900_000_000)
-        yield client
 
 
 @pytest.fixture(autouse=True)

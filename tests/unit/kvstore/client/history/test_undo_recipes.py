@@ -10,23 +10,9 @@ from kvstore.client.aio.acting_for_user import ActingClient
 from kvstore.recipes import Queue, RateLimit
 from kvstore.state_machine.recipes import queues
 from tests.harness.waiting import wait_for
-from tests.unit.kvstore.client.fake_server import FakeCluster
 
 SMALL, LARGE = "x" * queues.SMALL_JOB_BYTES, "x" * (queues.SMALL_JOB_BYTES + 1)
 of_each_size = pytest.mark.parametrize("value", [SMALL, LARGE], ids=["small", "large"])
-
-
-@pytest.fixture
-def cluster():
-    with FakeCluster(1) as cluster:
-        cluster.tell_time(1_900_000_000)
-        yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints, timeout_seconds=30) as client:
-        yield client
 
 
 @pytest.fixture

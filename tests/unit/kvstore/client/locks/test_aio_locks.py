@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import pytest
@@ -16,12 +16,6 @@ CONTENDERS = 100
 DEATHS = 50
 
 Scenario = Callable[[AsyncClient, AsyncClient], Awaitable[None]]
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def play(cluster: FakeCluster, scenario: Scenario) -> None:

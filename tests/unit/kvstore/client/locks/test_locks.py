@@ -3,7 +3,7 @@
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -18,24 +18,6 @@ from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
 from tests.unit.project.tree import ROOT
 
 WAIT_SECONDS = 10.0
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def client(cluster: FakeCluster) -> Iterator[Client]:
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
-@pytest.fixture
-def other(cluster: FakeCluster) -> Iterator[Client]:
-    with Client(cluster.endpoints) as other:
-        yield other
 
 
 def in_line(client: Client, name: str = "/lock/") -> list[bytes]:

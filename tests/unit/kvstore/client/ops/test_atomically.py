@@ -11,25 +11,7 @@ import pytest
 from kvstore import errors
 from kvstore.client import AsyncClient, Client, Contended, Operation
 from tests.harness.waiting import wait_for
-from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
-
-
-@pytest.fixture
-def cluster():
-    with FakeCluster(3) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.endpoints) as client:
-        yield client
-
-
-@pytest.fixture
-def other(cluster):
-    with Client(cluster.endpoints) as other:
-        yield other
+from tests.unit.kvstore.client.fake_server import Plan
 
 
 def number_of(item):

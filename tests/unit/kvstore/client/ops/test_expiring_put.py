@@ -10,7 +10,6 @@ from kvstore.cli import cli
 from kvstore.client import AsyncClient, Client, Compare, ConditionFailed
 from kvstore.errors import EmptyKey, KeyNotFound, TooLarge
 from tests.unit.kvstore.client.fake_server import FakeCluster
-from tests.unit.kvstore.recipes.either_client import CLIENTS, EitherClient
 
 
 @pytest.fixture
@@ -18,13 +17,6 @@ def cluster():
     with FakeCluster(3) as cluster:
         cluster.tell_time(1.0)
         yield cluster
-
-
-@pytest.fixture(params=CLIENTS)
-def either(request, cluster):
-    either = EitherClient(request.param, cluster.endpoints)
-    yield either
-    either.close()
 
 
 def test_the_key_ends_with_a_lease_that_nobody_renews(either):

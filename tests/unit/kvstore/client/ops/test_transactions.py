@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -15,12 +14,6 @@ from kvstore.client.results import decode_key_value
 from kvstore.protocol import MalformedFrame
 from kvstore.protocol.command_decoding import decode_write
 from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def test_a_transaction_takes_one_branch_and_answers_with_what_each_operation_did(

@@ -14,12 +14,6 @@ from tests.unit.kvstore.client.fake_server import FakeCluster, Plan
 NEIGHBOURS = ("/app", "/app-b", "/app0", "/app2/a", "/appa", "/ap", "/b/a", "a", "zz")
 
 
-@pytest.fixture
-def cluster():
-    with FakeCluster(3) as cluster:
-        yield cluster
-
-
 def steps_of(store):
     """Uses of the client, one for each method that has keys. All are made in this order."""
     yield "put", lambda: store.put("/a", "1")

@@ -13,24 +13,8 @@ from kvstore.protocol.recipes import OWN_LEASES
 from tests.harness.draws import draws
 from tests.harness.memory_cluster import MemoryCluster
 from tests.unit.kvstore.gateway.json.plain import Plain
-from tests.unit.kvstore.gateway.json.service import WEB, Service
 
 LIMIT = {"key": "/app/limit", "limit": 2, "period_ms": 600_000}
-
-
-@pytest.fixture
-def service():
-    return Service()
-
-
-@pytest.fixture(params=["leading", "following"])
-def node(request, service):
-    return getattr(service, request.param)
-
-
-@pytest.fixture
-def web(service, node):
-    return service.plain(node, WEB)
 
 
 def worker(client, name="/app/q"):

@@ -14,14 +14,9 @@ from kvstore.gateway.json.requests import REPEAT_SECONDS, ForgottenSessions
 from kvstore.protocol.users import Limits
 from tests.harness.memory_cluster import MemoryCluster
 from tests.unit.kvstore.gateway.json.plain import Plain
-from tests.unit.kvstore.gateway.json.service import WEB, Service
+from tests.unit.kvstore.gateway.json.service import WEB
 
 at_any_node = pytest.mark.parametrize("node", ["leading", "following"])
-
-
-@pytest.fixture
-def service():
-    return Service()
 
 
 def opened(client):

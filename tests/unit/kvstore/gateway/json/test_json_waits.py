@@ -8,12 +8,7 @@ from kvstore.gateway.json import waiting
 from kvstore.gateway.waiting import long_polling
 from kvstore.protocol.admin import RemoveMember
 from kvstore.protocol.users import Limits
-from tests.unit.kvstore.gateway.json.service import RIGHT, WEB, Service
-
-
-@pytest.fixture
-def service():
-    return Service()
+from tests.unit.kvstore.gateway.json.service import RIGHT, WEB
 
 
 def waiter(service, count=1, wait=60, user=WEB, **where):

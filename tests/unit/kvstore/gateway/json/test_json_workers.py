@@ -7,22 +7,6 @@ import pytest
 from kvstore import protocol
 from kvstore.gateway.json import answers
 from kvstore.gateway.json.operations import translate
-from tests.unit.kvstore.gateway.json.service import WEB, Service
-
-
-@pytest.fixture
-def service():
-    return Service()
-
-
-@pytest.fixture(params=["leading", "following"])
-def node(request, service):
-    return getattr(service, request.param)
-
-
-@pytest.fixture
-def web(service, node):
-    return service.plain(node, WEB)
 
 
 @pytest.fixture

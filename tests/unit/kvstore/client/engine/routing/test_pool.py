@@ -12,12 +12,7 @@ from kvstore.client.ops.cluster import admin_call
 from kvstore.client.ops.kv import status_call
 from kvstore.protocol import OK, STATUS
 from kvstore.protocol.admin import Initialise
-from tests.unit.kvstore.client.fake_wire import Desk, Sent, endpoint_of
-
-
-def error_of(call: Call) -> type[Exception] | type[None]:
-    assert call.done
-    return type(call.error)
+from tests.unit.kvstore.client.fake_wire import Desk, Sent, endpoint_of, error_of
 
 
 def test_the_other_endpoints_are_tried_when_the_first_does_not_answer() -> None:

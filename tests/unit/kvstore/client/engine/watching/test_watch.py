@@ -13,11 +13,7 @@ from kvstore.client.engine.watching.watch import ClusterWatch
 from kvstore.protocol import STALE_READ
 from kvstore.protocol import watch as watch_frames
 from tests.harness.draws import draws
-from tests.unit.kvstore.watch.watch_desk import Frame, WatchDesk
-
-
-def has_events(frame: Frame) -> bool:
-    return len(frame) == 3 and frame[2] != watch_frames.encode_events([])
+from tests.unit.kvstore.watch.watch_desk import WatchDesk, has_events
 
 
 def phase_of(watch: Watch) -> WatchPhase:

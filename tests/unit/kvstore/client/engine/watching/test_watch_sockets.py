@@ -1,7 +1,6 @@
 """Watches of both clients over real sockets, while nodes die and messages are lost."""
 
 import asyncio
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock
 
@@ -16,12 +15,6 @@ from tests.harness.waiting import wait_for
 from tests.unit.kvstore.client.fake_server import FakeCluster
 
 PADDING = bytes(1000)
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 def revisions(watch: BlockingWatch, count: int) -> list[int]:

@@ -5,7 +5,6 @@ import asyncio
 import errno
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -50,12 +49,6 @@ def descriptors(monkeypatch: pytest.MonkeyPatch) -> Descriptors:
     monkeypatch.setattr(zmq.Context, "socket", socket)
     monkeypatch.setattr(zmq.Socket, "get_monitor_socket", monitor)
     return found
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
 
 
 @pytest.mark.parametrize("is_monitor", [False, True])

@@ -26,12 +26,6 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
         yield made
 
 
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with FakeCluster(3) as cluster:
-        yield cluster
-
-
 def by_name(cluster: FakeCluster, server: NameServer) -> list[str]:
     """The endpoints with the names n1.test, n2.test, …"""
     named = []
