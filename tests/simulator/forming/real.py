@@ -7,12 +7,12 @@ import json
 import re
 import socket
 import subprocess
-import sys
 import time
 from itertools import count, permutations
 from pathlib import Path
 
 from tests.lab.hosts import FOUNDS_UNASKED, Host, Lab
+from tests.lab.world import ASSENT, PYTHON
 from tests.simulator.forming.world import (
     NAMES,
     PATIENCE_SECONDS,
@@ -24,7 +24,6 @@ from tests.simulator.forming.world import (
 )
 from tests.simulator.tracing import Violation
 
-ASSENT = (sys.executable, "-m", "kvstore.cli")
 FURTHER_HOSTS = ("h1", "h2", "h3")
 STEP_SECONDS = 0.4
 
@@ -51,9 +50,7 @@ class RealWorld(World):
             listener.bind(str(self._directory / "visitor"))
             listener.listen()
             listener.settimeout(PATIENCE_SECONDS)
-            self._at_client(
-                sys.executable, "-m", "tests.simulator.forming.visitor", str(self._directory / "visitor")
-            )
+            self._at_client(*PYTHON, "tests.simulator.forming.visitor", str(self._directory / "visitor"))
             self._connection, _ = listener.accept()
         self._lines = self._connection.makefile("rw")
         return self

@@ -5,9 +5,14 @@ from tests.simulator.forming.world import INIT, NAMES, THREE, Seen, World
 FIVE = NAMES[:5]
 
 
-def begin(world: World) -> None:
-    world.start_in_any_order(THREE)
-    world.settle(THREE)
+def begin(world: World, *learners: str, **settings: object) -> None:
+    world.start_in_any_order([*THREE, *learners], **settings)
+    world.settle(THREE, learners)
+
+
+def begin_with_an_archive(world: World, *learners: str) -> None:
+    world.restores = True
+    begin(world, *learners, allow_empty_source=True)
 
 
 def one_disk_is_wiped(world: World) -> None:
@@ -75,9 +80,7 @@ def all_are_wiped_and_begin_anew_when_asked(world: World) -> None:
 
 
 def all_are_wiped_twice_with_an_archive(world: World) -> None:
-    world.restores = True
-    world.start_in_any_order(THREE, allow_empty_source=True)
-    world.settle(THREE)
+    begin_with_an_archive(world)
     for _ in range(2):
         world.await_archive()
         world.lose_all(THREE)
@@ -148,8 +151,7 @@ def the_name_server_answers_in_part(world: World) -> None:
 
 def founders_are_wiped_while_a_learner_is_hidden(world: World) -> None:
     world.is_one_name, world.founders = True, THREE
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    begin(world, "n4")
     world.hide("n4")
     world.wipe(*THREE)
     for name in THREE:
@@ -182,8 +184,7 @@ def three_five_three_five(world: World) -> None:
 
 
 def a_learner_stands_in_for_a_founder(world: World) -> None:
-    world.start_in_any_order(FIVE)
-    world.settle(THREE, FIVE[3:])
+    begin(world, "n4", "n5")
     name, learners = world.rng.choice(THREE), set(FIVE[3:])
 
     def promoted(seen: dict[str, Seen]) -> set[str]:

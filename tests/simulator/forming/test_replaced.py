@@ -6,19 +6,12 @@ from kvstore import protocol
 from kvstore.gateway.cluster.membership_requests import ChangeVoters
 from kvstore.protocol.admin import AddMember, MoveLeader, ReplaceMember
 from tests.simulator.forming import stories
-from tests.simulator.forming.simulated import SimulatedWorld
 from tests.simulator.forming.world import NAMES, THREE, Seen
-
-
-@pytest.fixture
-def world() -> SimulatedWorld:
-    return SimulatedWorld(1, is_calm=True)
 
 
 @pytest.mark.nightly
 def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     world.kill("n1")
     world.settle(["n2", "n3", "n4"], retired=["n1"])
     world.wipe("n3")
@@ -39,8 +32,7 @@ def test_a_stale_voter_is_not_elected_by_a_node_that_is_being_rebuilt(world):
 @pytest.mark.nightly
 @pytest.mark.parametrize("is_retired", [False, True])
 def test_a_node_on_a_replaced_volume_asks_after_the_log_was_compacted(world, is_retired):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     name = "n4" if is_retired else "n3"
     world.kill(name)
     old = world.swap_volume(name)
@@ -108,8 +100,7 @@ def test_too_few_founders_are_no_alarm_on_a_node_that_founds_nothing(world):
 
 def test_a_new_node_finds_a_leader_that_is_no_seed(world):
     world.is_one_name, world.founders = False, ()
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     world.want_voters(4)
     world.settle(NAMES[:4])
     assert world.ask(MoveLeader("n4"))[0] == protocol.OK
@@ -120,8 +111,7 @@ def test_a_new_node_finds_a_leader_that_is_no_seed(world):
 
 def test_voters_that_are_no_seeds_find_each_other_at_new_addresses(world):
     world.is_one_name, world.founders = False, ()
-    world.start_in_any_order(NAMES[:5])
-    world.settle(THREE, NAMES[3:5])
+    stories.begin(world, "n4", "n5")
     world.want_voters(5)
     world.settle(NAMES[:5])
     for name in NAMES[:5]:
@@ -134,9 +124,7 @@ def test_voters_that_are_no_seeds_find_each_other_at_new_addresses(world):
 
 
 def test_a_founder_without_a_log_elects_one_that_has_restarted_during_a_change(world):
-    world.restores = True
-    world.start_in_any_order(THREE, allow_empty_source=True)
-    world.settle(THREE)
+    stories.begin_with_an_archive(world)
     world.await_archive()
     world.lose_all(THREE)
     world.start_in_any_order(THREE)

@@ -21,11 +21,6 @@ from tests.simulator.forming.world import NAMES, THREE, Seen
 from tests.simulator.tracing import Violation
 
 
-@pytest.fixture
-def world() -> SimulatedWorld:
-    return SimulatedWorld(1, is_calm=True)
-
-
 def has_alarm(world: SimulatedWorld, at: str, *alarm: str) -> None:
     world.until(f"{at} has {alarm}", lambda seen: alarm in seen.get(at, Seen()).alarms)
 
@@ -107,9 +102,7 @@ def test_a_founding_is_finished_whenever_a_founder_loses_its_disk(world, name, t
 
 
 def test_a_restore_begins_again_if_its_only_copy_is_lost(world):
-    world.restores = True
-    world.start_in_any_order(THREE, allow_empty_source=True)
-    world.settle(THREE)
+    stories.begin_with_an_archive(world)
     world.await_archive()
     world.lose_all(THREE)
     world.start_in_any_order(THREE)
@@ -121,9 +114,7 @@ def test_a_restore_begins_again_if_its_only_copy_is_lost(world):
 
 @pytest.mark.nightly
 def test_a_member_that_calls_during_a_restore_stops_it(world):
-    world.restores = True
-    world.start_in_any_order(NAMES[:4], allow_empty_source=True)
-    world.settle(THREE, ["n4"])
+    stories.begin_with_an_archive(world, "n4")
     world.await_archive()
     world.cut_off("n4")
     world.wipe(*THREE)
@@ -266,8 +257,7 @@ def test_a_copy_that_has_met_the_member_takes_its_place_only_by_a_rebuild(world)
 
 @pytest.mark.nightly
 def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_holds_up(world):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     world.kill("n4")
     world.wait(2)
     world.ask(ReplaceMember("n1", "n4", ""))
@@ -284,8 +274,7 @@ def test_a_replacement_that_waits_for_a_silent_node_is_named_by_those_that_it_ho
 
 @pytest.mark.nightly
 def test_a_removed_name_is_not_admitted_and_a_learner_gets_its_vote(world):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     change(world, RemoveMember("n2", False))
     world.wipe("n2")
     world.start("n2")
@@ -310,8 +299,7 @@ def test_data_of_another_cluster_is_never_moved(world):
 @pytest.mark.nightly
 @pytest.mark.parametrize("choice", ["add", "demote"])
 def test_a_learner_that_an_operator_has_chosen_is_neither_promoted_nor_retired(world, choice):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     peer = world.machines["n4"].settings.peer
     change(world, AddMember("n4", peer, True) if choice == "add" else DemoteMember("n4", False))
     world.wipe("n4")
@@ -328,8 +316,7 @@ def test_a_learner_that_an_operator_has_chosen_is_neither_promoted_nor_retired(w
 
 
 def test_an_operators_promotion_is_not_undone(world):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     change(world, PromoteMember("n4"))
     world.wait(10)
     world.settle(NAMES[:4])
@@ -337,8 +324,7 @@ def test_an_operators_promotion_is_not_undone(world):
 
 @pytest.mark.nightly
 def test_a_promotion_that_is_called_off_leaves_the_wanted_number(world):
-    world.start_in_any_order(NAMES[:5])
-    world.settle(THREE, NAMES[3:5])
+    stories.begin(world, "n4", "n5")
     world.kill("n4")
     world.settle(THREE, ["n5"], retired=["n4"])
     world.ask(PromoteMember("n4"))
@@ -368,8 +354,7 @@ def test_the_setting_counts_when_it_changes_and_a_restart_undoes_no_command(worl
 
 @pytest.mark.nightly
 def test_a_retired_learner_wakes_nobody_and_gets_no_frames(world):
-    world.start_in_any_order(NAMES[:4])
-    world.settle(THREE, ["n4"])
+    stories.begin(world, "n4")
     world.kill("n4")
     world.settle(THREE, retired=["n4"])
     world.wait(15)
