@@ -1,4 +1,4 @@
-"""Counts the jobs of a queue, and finds how long the oldest has waited.
+"""Counts the jobs of queues, and finds how long the oldest has waited.
 
 May know: steps, transactions and the keys of a queue. A job waits from the time at which it became free: it
 was put, came due, or was retried. Its id has only the first of these, so the time is that of its key's stamp,
@@ -6,22 +6,27 @@ or the one in the key of a delayed job. All times are by the cluster's clock.
 """
 
 import re
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Final
 
-from kvstore.client.history.stamps import stamps_call
+from kvstore.client.history.stamps import stamps_steps
 from kvstore.client.ops import kv
-from kvstore.client.ops.paging import Pager
+from kvstore.client.ops.call import Call
+from kvstore.client.ops.packing import pieces_of
+from kvstore.client.ops.paging import PAGE_KEYS
 from kvstore.client.ops.txn import Operation
 from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
-from kvstore.client.steps import Steps
-from kvstore.errors import Compacted
+from kvstore.client.steps import Finish, Send, Steps
+from kvstore.errors import Compacted, Throttled
 from kvstore.protocol.recipes import CLAIM, QueueNames, span
 from kvstore.recipes.recipe_base import commit
 
 LEAP_NAMES: Final = 1000  # are read before each leap
+QUEUES_AT_ONCE: Final = 24  # a transaction has up to five reads for each
 _PLAIN_ID: Final = re.compile(rb"[0-9]{3}-([0-9a-f]{16})-[0-9a-f]{4}-[0-9a-f]{16}").fullmatch
 
 
@@ -39,25 +44,68 @@ class QueueCounts:
     oldest_seconds: float = field(default=0.0, compare=False, kw_only=True)
 
 
-def count(queue: QueueNames, *, now_ms: int = 0, leaps: bool = False) -> Steps[QueueCounts]:
-    """Reads the names of all jobs, as of one revision.
+def count(queue: QueueNames) -> Steps[QueueCounts]:
+    """Reads the names of all jobs, as of one revision."""
+    [(counts, _workers)] = yield from count_all([queue])
+    return counts
+
+
+def count_all(
+    queues: Sequence[QueueNames], *, leaps: bool = False, with_workers: bool = False
+) -> Steps[list[tuple[QueueCounts, int]]]:
+    """Returns the counts of each queue, and its workers: the leases that hold a job, or wait for one.
+
+    Those that wait are counted only `with_workers`.
 
     With `leaps`, the node counts the rest of a long folder unread. A foreign key there passes for a job, and
     so does a claim among the dead jobs. Each read is then of the present, so a job that moves may count twice
     or not at all. A read of an earlier revision would pass each finished job that the history still has.
     """
-    now_ms = now_ms or (yield kv.status_call()).clock_ms
-    while True:
+    found: list[tuple[QueueCounts, int]] = []
+    now_ms = (yield kv.status_call()).clock_ms
+    while some := queues[len(found) : len(found) + QUEUES_AT_ONCE]:
         with suppress(Compacted):  # between two pages
-            return (yield from _Count(queue, now_ms, leaps).run())
+            found += yield from _count_first([_Count(each, now_ms, with_workers) for each in some], leaps)
+    return found
 
 
-def count_with_workers(queue: QueueNames, now_ms: int) -> Steps[tuple[QueueCounts, int]]:
-    """Like count(). Also counts the workers, which are the leases that hold a job or wait for one."""
-    while True:
-        with suppress(Compacted):
-            counting = _Count(queue, now_ms, leaps=False)
-            return (yield from counting.run(queue.takers)), len(counting.workers)
+def _count_first(countings: list[_Count], leaps: bool) -> Steps[list[tuple[QueueCounts, int]]]:
+    """Counts the first queue, and as many further ones as have a page of names together."""
+    folders = [folder for each in countings for folder in each.folders]
+    sizes: Any = yield from commit((), tuple(Operation.prefix(each, count_only=True) for each in folders))
+    revision, most = (0, LEAP_NAMES) if leaps else (sizes.revision, PAGE_KEYS)
+    names = [min(size.count, most) for size in sizes.results]
+    names_in = dict(zip(folders, names, strict=True)).__getitem__
+    countings = next(
+        pieces_of(
+            countings, lambda each: sum(map(names_in, each.folders)), most_writes=0, most_bytes=PAGE_KEYS
+        )
+    )
+    filled = [(each, folder) for each in countings for folder in each.folders if names_in(folder)]
+    # Not in a transaction, whose ranges pass each finished job that the history still has.
+    calls = [_page_call(folder, folder, revision) for _, folder in filled]
+    for (each, folder), begun in zip(filled, (yield Send(calls, None)) if calls else (), strict=True):
+        try:
+            page = yield Finish(begun)
+        except Throttled:  # the user may not send so many requests within one timeout
+            page = yield _page_call(folder, folder, revision)
+        yield from each.read(folder, page, revision)
+    jobs = [job for each in countings if (job := each.oldest())]
+    stamps = yield from stamps_steps([(job.key, job.mod_revision) for job in jobs])
+    put_at = {job.key: stamp.time for job, stamp in zip(jobs, stamps, strict=True) if stamp}  # or it has gone
+    return [(each.counts(put_at), len(each.workers)) for each in countings]
+
+
+def _page_call(folder: bytes, start: bytes, revision: int) -> Call:
+    """The revision is 0 for a count with leaps."""
+    return kv.range_call(
+        (start, span(folder)[1]),
+        "linearizable",
+        limit=PAGE_KEYS if revision else LEAP_NAMES,
+        revision=revision,
+        keys_only=True,
+        uncounted=bool(revision) and start != folder,
+    )
 
 
 def end_of_priority(queue: QueueNames, job: bytes) -> bytes:
@@ -68,52 +116,40 @@ def end_of_priority(queue: QueueNames, job: bytes) -> bytes:
 class _Count:
     """One attempt to count."""
 
-    def __init__(self, queue: QueueNames, now_ms: int, leaps: bool) -> None:
+    def __init__(self, queue: QueueNames, now_ms: int, with_workers: bool) -> None:
         self._queue, self._graves = queue, QueueNames(queue.dead)
         self._now_ms, self._now_key = now_ms, queue.later_key(now_ms + 1)
-        self._leaps = leaps
+        # A dead job may fail again, and wait.
+        self.folders = [queue.jobs, queue.later, self._graves.jobs, self._graves.later]
+        self.folders += [queue.takers] * with_workers
         self._free = self._taken = self._delayed = self._dead = 0
         self._last: KeyValue | None = None  # a job that is not counted yet, because its claim may follow
         self._oldest: KeyValue | None = None  # of the free jobs in `jobs/`
         self._due_ms = now_ms  # the earliest time of a delayed job
         self.workers: set[int] = set()  # their leases
 
-    def run(self, *further_folders: bytes) -> Steps[QueueCounts]:
-        # A dead job may fail again, and wait.
-        folders = self._queue.jobs, self._queue.later, self._graves.jobs, self._graves.later, *further_folders
-        reads = tuple(Operation.prefix(folder, count_only=True) for folder in folders)
-        sizes: Any = yield from commit((), reads)
-        for folder, size in zip(folders, sizes.results, strict=True):
-            if size.count:
-                yield from (self._leap_through(folder) if self._leaps else self._read(folder, sizes.revision))
-        self._settle()
-        since_ms = self._due_ms
-        if self._oldest is not None:
-            [stamp] = yield stamps_call([(self._oldest.key, self._oldest.mod_revision)])
-            if stamp is not None:  # otherwise the job has gone meanwhile
-                since_ms = min(since_ms, round(stamp.time.timestamp() * 1000))
-        oldest_seconds = (self._now_ms - since_ms) / 1000
-        return QueueCounts(self._free, self._taken, self._delayed, self._dead, oldest_seconds=oldest_seconds)
-
-    def _read(self, folder: bytes, revision: int) -> Steps[None]:
-        pager = Pager([span(folder)], "linearizable", revision=revision, keys_only=True)
-        while (call := pager.next_call()) is not None:
-            page: RangeResult = yield call
-            pager.took(page)
-            for record in page.items:
-                self._take(record)
-
-    def _leap_through(self, folder: bytes) -> Steps[None]:
-        start, end = span(folder)
+    def read(self, folder: bytes, page: RangeResult, revision: int) -> Steps[None]:
+        """Counts a folder, from its first page on. The revision is 0 for a count with leaps."""
         while True:
-            page: RangeResult = yield kv.range_call(
-                (start, end), "linearizable", limit=LEAP_NAMES, keys_only=True
-            )
             for record in page.items:
                 self._take(record)
             if not page.more:
                 return
-            start = yield from self._leap(folder, page.items[-1], page.revision)
+            last = page.items[-1]
+            start = last.key + b"\0" if revision else (yield from self._leap(folder, last, page.revision))
+            page = yield _page_call(folder, start, revision)
+
+    def oldest(self) -> KeyValue | None:
+        """Ends the count, and returns the free job that was written first."""
+        self._settle()
+        return self._oldest
+
+    def counts(self, put_at: Mapping[bytes, datetime]) -> QueueCounts:
+        since_ms = self._due_ms
+        if self._oldest and self._oldest.key in put_at:
+            since_ms = min(since_ms, round(put_at[self._oldest.key].timestamp() * 1000))
+        oldest_seconds = (self._now_ms - since_ms) / 1000
+        return QueueCounts(self._free, self._taken, self._delayed, self._dead, oldest_seconds=oldest_seconds)
 
     def _take(self, record: KeyValue) -> None:
         key = record.key

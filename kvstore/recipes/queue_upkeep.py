@@ -4,7 +4,7 @@ May know: steps, transactions and the keys of a queue. `assent queue` and the we
 one page, so the memory does not grow with the number of jobs.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -19,7 +19,7 @@ from kvstore.client.steps import Steps
 from kvstore.errors import AssentError, TooLarge
 from kvstore.protocol.recipes import CLAIM, IDLE_LEASES, QueueNames, death_of, is_job_id, span
 from kvstore.recipes.job_search import Scope, Search
-from kvstore.recipes.queue_counts import count
+from kvstore.recipes.queue_counts import count_all
 from kvstore.recipes.queue_keys import MAX_JOB_BYTES
 from kvstore.recipes.recipe_base import commit, read
 
@@ -103,13 +103,13 @@ def list_queues(scope: Scope, most: int) -> Steps[tuple[list[QueueRow], bool]]:
     return (yield from rows_of(sorted(search.queues)[:most])), len(search.queues) > most
 
 
-def rows_of(names: Iterable[bytes], *, leaps: bool = False) -> Steps[list[QueueRow]]:
-    """Counts the jobs of these queues. `leaps` is as for count()."""
-    rows, now_ms = [], (yield kv.status_call()).clock_ms
-    for name in names:
-        jobs = yield from count(QueueNames(name), now_ms=now_ms, leaps=leaps)
-        rows.append(QueueRow(name, jobs.free, jobs.delayed, jobs.taken, jobs.dead, jobs.oldest_seconds))
-    return rows
+def rows_of(names: list[bytes], *, leaps: bool = False) -> Steps[list[QueueRow]]:
+    """Counts the jobs of these queues. `leaps` is as for count_all()."""
+    counts = yield from count_all([*map(QueueNames, names)], leaps=leaps)
+    return [
+        QueueRow(name, jobs.free, jobs.delayed, jobs.taken, jobs.dead, jobs.oldest_seconds)
+        for name, (jobs, _workers) in zip(names, counts, strict=True)
+    ]
 
 
 def _id_of(queue: QueueNames, key: bytes) -> bytes:

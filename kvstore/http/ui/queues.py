@@ -21,7 +21,7 @@ from kvstore.http.ui.store_as_json import beginning_of, told
 from kvstore.protocol.recipes import MAX_ERROR_CHARACTERS, QueueNames
 from kvstore.recipes import queue_upkeep
 from kvstore.recipes.job_search import Search, below
-from kvstore.recipes.queue_counts import count_with_workers
+from kvstore.recipes.queue_counts import count_all
 
 MAX_QUEUES: Final = 200  # in one answer
 SHOWN_BYTES: Final = 200  # of a dead job's value
@@ -122,9 +122,8 @@ class Queues:
 
 def _rows(names: list[bytes]) -> Steps[list[Found]]:
     """Leaves out a queue that has neither jobs nor workers."""
-    rows, now_ms = [], (yield kv.status_call()).clock_ms
-    for name in names:
-        jobs, workers = yield from count_with_workers(QueueNames(name), now_ms)
+    rows, found = [], (yield from count_all([*map(QueueNames, names)], with_workers=True))
+    for name, (jobs, workers) in zip(names, found, strict=True):
         counts = {"waiting": jobs.free, "delayed": jobs.delayed, "claimed": jobs.taken, "dead": jobs.dead}
         if workers or any(counts.values()):
             rows.append(

@@ -36,7 +36,7 @@ def queue(client):
 
 
 def leaping(client):
-    return client.lowlevel.run(queue_counts.count(QueueNames(b"/q"), leaps=True))
+    return client.lowlevel.run(queue_counts.count_all([QueueNames(b"/q")], leaps=True))[0][0]
 
 
 def test_the_oldest_job_is_found_behind_urgent_ones_and_a_taken_one_does_not_wait(queue, clock):

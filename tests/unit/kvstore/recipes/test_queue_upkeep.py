@@ -6,8 +6,9 @@ from collections.abc import Iterator
 import pytest
 
 from kvstore.client import Client
-from kvstore.client.steps import Steps
-from kvstore.recipes import Queue, job_search, queue_upkeep
+from kvstore.client.steps import Finish, Steps
+from kvstore.errors import Throttled
+from kvstore.recipes import Queue, job_search, queue_counts, queue_upkeep
 from kvstore.recipes.job_search import EVERYWHERE, Search, below
 from kvstore.recipes.queue_keys import MAX_JOB_BYTES
 from kvstore.recipes.queue_upkeep import (
@@ -157,3 +158,36 @@ def test_the_largest_jobs_move_one_by_one_and_a_larger_one_blocks_no_other(clien
     client.put("/q/dead/jobs/100-3-a", "small")
     retried = client.lowlevel.run(retry_all(b"/q"))
     assert (retried.moved, retried.left) == (3, {b"100-1-a": TOO_LARGE})
+
+
+def test_many_short_queues_are_counted_together_and_long_ones_apart(monkeypatch):
+    with FakeCluster(1) as cluster, Client(cluster.endpoints, timeout_seconds=30) as client:
+        cluster.tell_time(time.time())
+        wanted = [(b"/q%02d" % at, 1 + at % 3, at % 2, 0, 0) for at in range(60)]
+        for name, waiting, delayed, *_ in wanted:
+            Queue(client, name).put(*"x" * waiting)
+            for _ in range(delayed):
+                Queue(client, name).put("x", delay_seconds=3600)
+        [node] = cluster.nodes.values()
+        node.seen.clear()
+        assert listed(client, EVERYWHERE, 100) == (wanted, False)
+        assert len(node.seen) <= 10
+        node.seen.clear()
+        monkeypatch.setattr(queue_counts, "PAGE_KEYS", 2)
+        assert listed(client, EVERYWHERE, 100) == (wanted, False)
+        assert max(len(request.bodies) for request in node.seen) == 2
+
+
+def test_a_limit_of_requests_that_refuses_pages_sent_together_stops_no_count(client):
+    def throttled(steps):
+        step = next(steps)
+        try:
+            while True:
+                step = steps.throw(Throttled("")) if isinstance(step, Finish) else steps.send((yield step))
+        except StopIteration as end:
+            return end.value
+
+    for name in ("/a", "/b"):
+        Queue(client, name).put("x")
+    rows = client.lowlevel.run(throttled(queue_upkeep.rows_of([b"/a", b"/b"])))
+    assert [row.waiting for row in rows] == [1, 1]
