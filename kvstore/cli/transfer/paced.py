@@ -4,12 +4,12 @@ Knows the blocking client, and nothing of files.
 """
 
 import time
-from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate
-from typing import Any, Final
+from itertools import accumulate, chain, filterfalse, groupby, pairwise
+from typing import Any, Final, NamedTuple
 
 from kvstore.errors import PermissionDenied, Throttled, TooLarge
 from kvstore.protocol import prefix_range
@@ -26,11 +26,26 @@ _RECORD_BYTES: Final = 24  # without key and value
 _WIDTH: Final = 60  # a transaction of reads has at most this many groups of this many reads
 
 
+type _Listed = tuple[list[bytes], list[bytes]]
+
+
+class _Listing(NamedTuple):
+    """The names of all stored keys from `start` to `end`, in order."""
+
+    start: bytes
+    end: bytes
+    keys: list[bytes]
+
+
 class Paced:
-    """A client whose deadlines grow with the bytes, and which reads in small parts. Owned by the command."""
+    """A client whose deadlines grow with the bytes, and which reads in small parts. Owned by the command.
+
+    It lists each range once, so its reads may miss a key that was created after the first of them.
+    """
 
     def __init__(self, client: Client, timeout_seconds: float) -> None:
         self.client, self._timeout_seconds = client, timeout_seconds
+        self._listings: list[_Listing] = []
 
     def ask[Result](self, request: Callable[..., Result], size_bytes: int = PIECE_BYTES) -> Result:
         """Calls `request` with `timeout_seconds`, and again while the user's limit holds it back."""
@@ -59,103 +74,105 @@ class Paced:
                 return
             start, count = page.items[-1].key + b"\0", _next_count(len(page.items), page.items)
 
-    def read(
-        self,
-        paths: Sequence[bytes],
-        below: bytes = b"",
-        *,
-        likely: Mapping[bytes, bytes] | None = None,
-    ) -> Iterator[tuple[bytes, KeyValue]]:
-        """Yields each path with its own key, or with each key that goes on with `below`, without its value.
+    def read(self, keys: Iterable[bytes], likely: Mapping[bytes, bytes] | None = None) -> list[KeyValue]:
+        """Returns the records of those keys that exist, in order. `likely` has their probable values."""
+        listed, wanted = self._survey(sorted(keys), b"")
+        firsts = set(wanted)
+        for stored, some in listed:
+            runs = [[*run] for is_sought, run in groupby(stored, set(some).__contains__) if is_sought]
+            firsts.update(run[0] for run in runs)
+            wanted += chain.from_iterable(runs)
+        return self._in_parts(sorted(wanted), partial(self._records, firsts), likely or {})
 
-        `likely` has the values that the keys probably have.
-        """
-        stored, unknown = self._survey(paths, below)
-        places: dict[bytes, int] = {}
-        if below:
-            yield from ((path, item) for _place, path, item in stored)
-        else:
-            places = {path: place for place, path, _item in stored}
-        paths, start, count, values = sorted([*places, *unknown]), 0, _WIDTH, likely or {}
-        while some := paths[start : start + count]:
-            sizes = [*accumulate(2 * len(path) + len(values.get(path, b"")) for path in some)]
-            some = some[: max(1, sum(size <= PIECE_BYTES for size in sizes))]
+    def names(self, paths: Iterable[bytes], below: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yields each path with each stored key that goes on with `below`."""
+        listed, unknown = self._survey(sorted([path + below for path in paths]), below)
+        listed.append((sorted({item.key for item in self._in_parts(unknown, self._below, {})}), unknown))
+        for stored, starts in listed:
+            keys = [key for key in stored if below in key]
+            for start in starts if keys else ():
+                at = bisect_left(keys, start)
+                while at < len(keys) and keys[at].startswith(start):
+                    yield start.removesuffix(below), keys[at]
+                    at += 1
+
+    def _survey(self, starts: list[bytes], below: bytes) -> tuple[list[_Listed], list[bytes]]:
+        """Lists the ranges around these keys, or with `below` prefixes. Returns what _listed() does."""
+        _, unknown = self._listed(starts, below)
+        # An answer may have twice as many keys as are sought.
+        for some in pieces_of(unknown, len, most_writes=SURVEYED_KEYS, most_bytes=PIECE_BYTES // 2):
+            end = prefix_range(some[-1])[1] if below else some[-1] + b"\0"
+            if (records := self.run(partial(survey_steps, some[0], end, len(some)))) is not None:
+                self._listings.append(_Listing(some[0], end, [item.key for item in records]))
+        return self._listed(starts, below)
+
+    def _listed(self, starts: list[bytes], below: bytes) -> tuple[list[_Listed], list[bytes]]:
+        """Returns the keys of each listing with the starts for which it answers, and the other starts."""
+        listed, unknown = [], [*starts]
+        for first, end, keys in reversed(self._listings):  # a list is quickly shortened at its end
+            inside = slice(bisect_left(unknown, first), bisect_left(unknown, end))
+            if some := unknown[inside]:
+                unknown[inside] = beyond = [*filter(end.startswith, some)] if below else []
+                listed.append((keys, [*filterfalse(beyond.__contains__, some)]))
+        return listed, unknown
+
+    def _in_parts(
+        self,
+        starts: list[bytes],
+        read: Callable[[list[bytes], int], list[KeyValue]],
+        likely: Mapping[bytes, bytes],
+    ) -> list[KeyValue]:
+        """Calls `read` with as many starts as fill an answer, and with the probable size of that."""
+        records: list[KeyValue] = []
+        at, count = 0, _WIDTH
+        while some := starts[at : at + count]:
+            sizes = [*accumulate([2 * len(start) + len(likely.get(start, b"")) for start in some])]
+            some = some[: max(1, bisect_right(sizes, PIECE_BYTES))]
             try:
-                found = [*self._read_at_once(some, below, max(PIECE_BYTES, sizes[0]), places)]
+                found = read(some, max(PIECE_BYTES, sizes[0]))
             except TooLarge:
                 if len(some) == 1:
                     raise
                 count = len(some) // 2
                 continue
-            yield from found
-            start, count = start + len(some), _next_count(len(some), [item for _path, item in found])
+            records += found
+            at, count = at + len(some), _next_count(len(some), found)
+        return records
 
-    def _survey(
-        self, paths: Sequence[bytes], below: bytes
-    ) -> tuple[list[tuple[int, bytes, KeyValue]], list[bytes]]:
-        """Returns what read() yields, without values, and the paths about which that says nothing.
-
-        Each record comes with its place. Two places follow each other only if no key is stored between them.
-        """
-        stored, unknown, offset = [], [], 0
-        starts = sorted(path + below for path in paths)
-        # An answer may have twice as many keys as are sought.
-        for some in pieces_of(starts, len, most_writes=SURVEYED_KEYS, most_bytes=PIECE_BYTES // 2):
-            ends = [prefix_range(start)[1] if below else start + b"\0" for start in some]
-            records = self.run(partial(survey_steps, some[0], max(ends), len(some)))
-            if records is None:
-                unknown += [start.removesuffix(below) for start in some]
-                continue
-            keys = [item.key for item in records]
-            for start, end in zip(some, ends, strict=True) if keys else ():
-                at = bisect_left(keys, start)
-                while at < len(keys) and keys[at] < end:
-                    stored.append((offset + at, start.removesuffix(below), records[at]))
-                    at += 1
-            offset += len(keys) + 1
-        return stored, unknown
-
-    def _read_at_once(
-        self, paths: Sequence[bytes], below: bytes, size_bytes: int, places: Mapping[bytes, int]
-    ) -> Iterator[tuple[bytes, KeyValue]]:
-
-        if below and len(paths) == 1:
-            yield from ((paths[0], item) for item in self.prefix(paths[0] + below, keys_only=True))
-            return
-        runs = _runs(paths, places)
+    def _records(self, firsts: Container[bytes], keys: list[bytes], size_bytes: int) -> list[KeyValue]:
+        """Reads keys that are stored next to each other as one range. `firsts` begin such runs."""
+        cuts = [0, *(at for at in range(1, len(keys)) if keys[at] in firsts), len(keys)]
+        runs = [keys[start:end] for start, end in pairwise(cuts)]
         reads = [
-            Operation.prefix(run[0] + below, limit=_WIDTH * _WIDTH, keys_only=True)
-            if below
-            else Operation.range(run[0], run[-1] + b"\0", limit=len(run))
+            Operation.range(run[0], run[-1] + b"\0", limit=len(run))
             if len(run) > 1
             else Operation.get(run[0])
             for run in runs
         ]
-        txn = self.client.txn().then(*in_groups(reads, _WIDTH))
-        groups: list[Any] = self.ask(txn.commit, size_bytes).results
-        for run, found in zip(runs, (each for group in groups for each in group.results), strict=True):
-            if not below and len(run) == 1:
-                yield from [(run[0], found)] if found else ()
+        records = []
+        for run, found in zip(runs, self._read_at_once(reads, size_bytes), strict=True):
+            if len(run) == 1:
+                records += [found] if found else []
             elif found.more:
-                yield from self._read_at_once(run, below, size_bytes, {})
-            elif below:
-                yield from ((run[0], item) for item in found.items)
+                records += self._records(set(run), run, size_bytes)
             else:
                 sought = set(run)  # another key may have come between them
-                yield from ((item.key, item) for item in found.items if item.key in sought)
+                records += [item for item in found.items if item.key in sought]
+        return records
 
+    def _below(self, prefixes: list[bytes], size_bytes: int) -> list[KeyValue]:
+        if len(prefixes) == 1:
+            return [*self.prefix(prefixes[0], keys_only=True)]
+        reads = [Operation.prefix(each, limit=_WIDTH * _WIDTH, keys_only=True) for each in prefixes]
+        pages = zip(prefixes, self._read_at_once(reads, size_bytes), strict=True)
+        return [
+            item for each, page in pages for item in (self._below([each], 0) if page.more else page.items)
+        ]
 
-def _runs(paths: Sequence[bytes], places: Mapping[bytes, int]) -> list[list[bytes]]:
-    """Groups the keys that are stored next to each other. A key without a place stays alone."""
-    runs: list[list[bytes]] = []
-    following = None
-    for path in paths:
-        place = places.get(path)
-        if place is None or place != following:
-            runs.append([])
-        runs[-1].append(path)
-        following = None if place is None else place + 1
-    return runs
+    def _read_at_once(self, reads: list[Operation], size_bytes: int) -> list[Any]:
+        txn = self.client.txn().then(*in_groups(reads, _WIDTH))
+        groups: list[Any] = self.ask(txn.commit, size_bytes).results
+        return [each for group in groups for each in group.results]
 
 
 def _next_count(count: int, found: Sequence[KeyValue]) -> int:

@@ -214,7 +214,7 @@ def test_the_limit_of_an_import_counts_what_the_file_stands_for(
 
 
 def test_a_lack_of_memory_is_named(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvstore.cli.transfer.from_file.flatten", Mock(side_effect=MemoryError))
+    monkeypatch.setattr("kvstore.cli.transfer.from_file.leaves", Mock(side_effect=MemoryError))
     assert "import it in parts" in store.take("a = 1", "toml", expect=exit_codes.REFUSED)
 
 

@@ -49,6 +49,18 @@ def test_an_import_that_changes_nothing_does_not_ask_for_each_key(cluster, clien
     assert sum(body.count(b"/p/k") for request in node.seen for body in request.bodies) < 30
 
 
+def test_an_import_lists_the_stored_names_once(cluster, client):
+    put_all(client, keys := [key + end for key in names(500) for end in (b"/a", b"/b")])
+    [node] = cluster.nodes.values()
+    before = node.answered_bytes
+    client.prefix("/p/")
+    once = node.answered_bytes - before
+    words = ["--endpoints", cluster.endpoints[0], "import", "-", "--format", "json", "--slashes", "path"]
+    tree = json.dumps({key.decode(): "v" for key in keys})
+    assert CliRunner().invoke(cli, [*words, "--dry-run"], input=tree).exit_code == 0
+    assert node.answered_bytes - before - once < 2.2 * once  # the names, and then the values
+
+
 def test_the_plan_to_undo_a_delete_and_its_check_do_not_ask_for_each_key(cluster, client):
     put_all(client, names(1000))
     revision = client.delete_tree("/p").revision
@@ -64,7 +76,7 @@ def test_the_values_between_the_keys_are_not_read(cluster, client, step):
     put_all(client, keys := names(700)[::step])
     [node] = cluster.nodes.values()
     before = node.answered_bytes
-    assert [path for path, _item in Paced(client, 30).read(keys)] == keys
+    assert [item.key for item in Paced(client, 30).read(keys)] == keys
     assert node.answered_bytes - before < 150 * len(keys)
 
 
@@ -74,12 +86,15 @@ def test_a_read_finds_the_keys_and_those_below_them(client, monkeypatch, seed):
     monkeypatch.setattr(paced, "SURVEYED_KEYS", 70)
     keys = [key + end for key in names(100) for end in (b"", b"-x", b"/0", b"/0/0")]
     put_all(client, chance.sample(keys, 300))
-    stored, paths = [*client.walk("/p")], [b"/p", *chance.sample(keys, chance.choice((160, 350)))]
-    assert dict(Paced(client, 30).read(paths)) == {each.key: each for each in stored if each.key in paths}
-    below = sorted((path, item.key) for path, item in Paced(client, 30).read(paths, b"/0"))
-    assert below == sorted(
-        (path, each.key) for path in paths for each in stored if each.key.startswith(path + b"/0")
-    )
+    stored, store = [*client.walk("/p")], Paced(client, 30)
+    for below in chance.sample([b"", b"/", b"/0"] * 2, 6):  # each may use the listings of those before it
+        paths = [b"/p", *chance.sample(keys[: chance.choice((350, 400))], chance.choice((160, 350)))]
+        if below:
+            assert sorted(store.names(paths, below)) == sorted(
+                (path, each.key) for path in paths for each in stored if each.key.startswith(path + below)
+            )
+        else:
+            assert store.read(paths) == [each for each in stored if each.key in paths]
 
 
 def test_a_key_that_comes_after_the_survey_hides_no_other(client, monkeypatch):
@@ -91,7 +106,7 @@ def test_a_key_that_comes_after_the_survey_hides_no_other(client, monkeypatch):
     survey_steps = paced.survey_steps
     monkeypatch.setattr(paced, "survey_steps", overtaken)
     put_all(client, names(100))
-    assert [path for path, _item in Paced(client, 30).read(names(100))] == names(100)
+    assert [item.key for item in Paced(client, 30).read(names(100))] == names(100)
 
 
 def test_a_user_needs_no_right_to_the_keys_between_its_own(cluster, client):
