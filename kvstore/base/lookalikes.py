@@ -14,7 +14,10 @@ _IN_CURLY_QUOTES = re.compile("[“”„‘’‚].*[“”‘’]", re.DOTALL)
 
 def problem_of(text: str) -> str | None:
     """Returns what is wrong with an unquoted name or value, or None."""
-    if found := _OUTER_SPACE.search(text):
+    ends = text[:1] + text[-2:]  # a search of the whole text would try each position
+    if ends.isalnum():
+        return None
+    if found := _OUTER_SPACE.search(ends):
         return f"a name or value begins or ends with the character U+{ord(found[0]):04X}: remove it"
     if _IN_CURLY_QUOTES.fullmatch(text):
         return f"are {text[0]} and {text[-1]} meant as quotes? Then write plain ones"
