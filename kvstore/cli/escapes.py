@@ -14,7 +14,8 @@ _IN_LINES = rf"(?![\t\n]|\r\n){_IN_A_LINE}"
 
 def in_one_line(data: bytes | str) -> str:
     """For a name or value among others, where a newline or tab would forge a row or column."""
-    return re.sub(_IN_A_LINE, _escape, _text(data))
+    text = _text(data)
+    return text if text.isprintable() else re.sub(_IN_A_LINE, _escape, text)
 
 
 def in_lines(data: bytes | str) -> str:

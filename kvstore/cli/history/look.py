@@ -97,8 +97,7 @@ def _write_entry(entry: LogEntry, patch: bool) -> None:
     if entry.stamp and entry.stamp.piece:
         show.write(f"  {entry.stamp.piece}: an undo takes back all its pieces")
     is_cut = sys.stdout.isatty() and not patch and len(entry.changes) > _KEYS_ON_TERMINAL + 1
-    for change in entry.changes[: _KEYS_ON_TERMINAL if is_cut else None]:
-        show.write_change(change, values=patch)
+    show.write_changes(entry.changes[: _KEYS_ON_TERMINAL if is_cut else None], values=patch)
     if is_cut:
         show.write(f"  … {show.summary(entry.changes)} in all: --patch shows each")
     if not entry.is_whole:

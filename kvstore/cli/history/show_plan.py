@@ -1,12 +1,12 @@
 """Writes a plan and its result, for people and as JSON."""
 
-from itertools import groupby
+from functools import cache
 from typing import Final
 
 from kvstore.cli import escapes, output
 from kvstore.cli.history import show
 from kvstore.client.history_results import lease_note, list_hint
-lazy from kvstore.client import Applied, KeyChange, Plan
+lazy from kvstore.client import Applied, KeyChange, Plan, Stamp
 
 _HINTS: Final = {
     "changed_since": "--force takes changed keys, too",
@@ -18,11 +18,14 @@ def write_plan(plan: Plan, title: str, values: bool, *, has_force: bool = True) 
     """Groups the keys by their last change, the newest last, so that it stands next to the question."""
     pieces = set(plan.pieces)
 
-    def last(key: bytes) -> str:
-        stamp = plan.last_changes.get(key)
+    @cache
+    def told(stamp: Stamp | None) -> str:
         if stamp == plan.stamp or (stamp and stamp.revision in pieces):
             return ""
         return f"revision {stamp.revision}  {show.when_and_who(stamp)}" if stamp else "an unknown revision"
+
+    def last(key: bytes) -> str:
+        return told(plan.last_changes.get(key))
 
     def age(change: KeyChange) -> int:
         stamp = plan.last_changes.get(change.key)
@@ -35,12 +38,13 @@ def write_plan(plan: Plan, title: str, values: bool, *, has_force: bool = True) 
         show.write(
             f"  with all {len(pieces)} pieces of its change, in revisions {min(pieces)} to {max(pieces)}"
         )
-    by_age = sorted(plan.changes, key=lambda change: (bool(last(change.key)), age(change)))
-    for heading, changes in groupby(by_age, lambda change: last(change.key)):
+    by_heading: dict[str, list[KeyChange]] = {"": []}
+    for change in sorted(plan.changes, key=age):
+        by_heading.setdefault(last(change.key), []).append(change)
+    for heading, changes in by_heading.items():
         if heading:
             show.write(f"last changed in {heading}", "yellow")
-        for change in changes:
-            show.write_change(change, values=values, is_planned=True)
+        show.write_changes(changes, values=values, is_planned=True)
     for each in plan.skipped:
         who = f", in {last(each.key)}" if each.code == "changed_since" and last(each.key) else ""
         show.write(f"  left out  {escapes.in_one_line(each.key)}: {each.reason}{who}", "yellow")

@@ -13,11 +13,11 @@ import pytest
 from click.testing import CliRunner
 
 from kvstore import protocol
-from kvstore.cli import cli, exit_codes
+from kvstore.cli import cli, exit_codes, output
 from kvstore.cli.admin import wal
 from kvstore.cli.history import saved_plans, undo
 from kvstore.cli.transfer import writing
-from kvstore.client import Client, KeyValue
+from kvstore.client import Client, KeyValue, Operation
 from kvstore.client.history import undo as plans
 from kvstore.protocol import history
 from kvstore.recipes import Counter, Queue
@@ -729,3 +729,13 @@ def test_an_undo_does_not_miss_a_key_that_the_change_put_with_the_same_value(des
         desk("import - --format yaml --prefix ~", data=text)
     desk(f"undo {desk.put('b', '7') - 1} -y --strict")
     assert desk.values == {"a": b"1", "b": b"7"}
+
+
+def test_a_long_plan_is_not_written_line_by_line(desk, monkeypatch):
+    desk.client.txn().then(*(Operation.put(f"{desk.path}/k{at:03}", "v") for at in range(120))).commit()
+    revision = desk.client.delete_tree(desk.path).revision
+    writes = []
+    monkeypatch.setattr(output, "write_raw", writes.append)
+    desk(f"undo {revision} --dry-run")
+    assert b"".join(writes).count(b"  create  ") == 120
+    assert len(writes) < 10
