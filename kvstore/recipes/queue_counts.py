@@ -9,10 +9,10 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import datetime
 from typing import Any, Final
 
 from kvstore.client.history.stamps import stamps_steps
+from kvstore.client.history_results import Stamp
 from kvstore.client.ops import kv
 from kvstore.client.ops.call import Call
 from kvstore.client.ops.packing import pieces_of
@@ -22,11 +22,12 @@ from kvstore.client.range_results import RangeResult
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Finish, Send, Steps
 from kvstore.errors import Compacted, Throttled
-from kvstore.protocol.recipes import CLAIM, QueueNames, span
+from kvstore.protocol.recipes import CLAIM, JOB_KEY_BYTES, QueueNames, span
 from kvstore.recipes.recipe_base import commit
 
 LEAP_NAMES: Final = 1000  # are read before each leap
 QUEUES_AT_ONCE: Final = 24  # a transaction has up to five reads for each
+_BYTES_AT_ONCE: Final = 1 << 20  # of the names of several queues
 _PLAIN_ID: Final = re.compile(rb"[0-9]{3}-([0-9a-f]{16})-[0-9a-f]{4}-[0-9a-f]{16}").fullmatch
 
 
@@ -55,33 +56,34 @@ def count_all(
 ) -> Steps[list[tuple[QueueCounts, int]]]:
     """Returns the counts of each queue, and its workers: the leases that hold a job, or wait for one.
 
-    Those that wait are counted only `with_workers`.
+    Those that wait are counted only `with_workers`. Short queues are read together, unless it `leaps`.
 
     With `leaps`, the node counts the rest of a long folder unread. A foreign key there passes for a job, and
     so does a claim among the dead jobs. Each read is then of the present, so a job that moves may count twice
     or not at all. A read of an earlier revision would pass each finished job that the history still has.
     """
     found: list[tuple[QueueCounts, int]] = []
-    now_ms = (yield kv.status_call()).clock_ms
-    while some := queues[len(found) : len(found) + QUEUES_AT_ONCE]:
+    now_ms, at_once = (yield kv.status_call()).clock_ms, 1
+    while some := queues[len(found) : len(found) + at_once]:
         with suppress(Compacted):  # between two pages
-            found += yield from _count_first([_Count(each, now_ms, with_workers) for each in some], leaps)
+            counted = yield from _count_first([_Count(each, now_ms, with_workers) for each in some], leaps)
+            found += counted
+            at_once = 1 if leaps else min(QUEUES_AT_ONCE, 2 * len(counted))
     return found
 
 
 def _count_first(countings: list[_Count], leaps: bool) -> Steps[list[tuple[QueueCounts, int]]]:
-    """Counts the first queue, and as many further ones as have a page of names together."""
+    """Counts the first queue, and as many further ones as are short enough together."""
     folders = [folder for each in countings for folder in each.folders]
     sizes: Any = yield from commit((), tuple(Operation.prefix(each, count_only=True) for each in folders))
-    revision, most = (0, LEAP_NAMES) if leaps else (sizes.revision, PAGE_KEYS)
-    names = [min(size.count, most) for size in sizes.results]
-    names_in = dict(zip(folders, names, strict=True)).__getitem__
-    countings = next(
-        pieces_of(
-            countings, lambda each: sum(map(names_in, each.folders)), most_writes=0, most_bytes=PAGE_KEYS
-        )
-    )
-    filled = [(each, folder) for each in countings for folder in each.folders if names_in(folder)]
+    names = {folder: size.count for folder, size in zip(folders, sizes.results, strict=True)}
+    revision = 0 if leaps else sizes.revision
+
+    def size_of(counting: _Count) -> int:
+        return sum(names[folder] * (len(folder) + JOB_KEY_BYTES) for folder in counting.folders)
+
+    countings = next(pieces_of(countings, size_of, most_writes=QUEUES_AT_ONCE, most_bytes=_BYTES_AT_ONCE))
+    filled = [(each, folder) for each in countings for folder in each.folders if names[folder]]
     # Not in a transaction, whose ranges pass each finished job that the history still has.
     calls = [_page_call(folder, folder, revision) for _, folder in filled]
     for (each, folder), begun in zip(filled, (yield Send(calls, None)) if calls else (), strict=True):
@@ -92,8 +94,8 @@ def _count_first(countings: list[_Count], leaps: bool) -> Steps[list[tuple[Queue
         yield from each.read(folder, page, revision)
     jobs = [job for each in countings if (job := each.oldest())]
     stamps = yield from stamps_steps([(job.key, job.mod_revision) for job in jobs])
-    put_at = {job.key: stamp.time for job, stamp in zip(jobs, stamps, strict=True) if stamp}  # or it has gone
-    return [(each.counts(put_at), len(each.workers)) for each in countings]
+    by_job = dict(zip(jobs, stamps, strict=True))
+    return [(each.counts(by_job), len(each.workers)) for each in countings]
 
 
 def _page_call(folder: bytes, start: bytes, revision: int) -> Call:
@@ -144,10 +146,10 @@ class _Count:
         self._settle()
         return self._oldest
 
-    def counts(self, put_at: Mapping[bytes, datetime]) -> QueueCounts:
+    def counts(self, stamps: Mapping[KeyValue, Stamp | None]) -> QueueCounts:
         since_ms = self._due_ms
-        if self._oldest and self._oldest.key in put_at:
-            since_ms = min(since_ms, round(put_at[self._oldest.key].timestamp() * 1000))
+        if self._oldest and (stamp := stamps[self._oldest]):  # otherwise the job has gone meanwhile
+            since_ms = min(since_ms, round(stamp.time.timestamp() * 1000))
         oldest_seconds = (self._now_ms - since_ms) / 1000
         return QueueCounts(self._free, self._taken, self._delayed, self._dead, oldest_seconds=oldest_seconds)
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvstore.client import AsyncClient, KeyValue, RangeResult, TxnResult
-from kvstore.client.steps import Steps
+from kvstore.client.steps import Send, Steps
 from kvstore.http.ui import gaps
 from kvstore.http.ui.own_rights import OwnRights
 from kvstore.recipes.job_search import Scope, Search
@@ -45,7 +45,7 @@ class Meter:
         try:
             step = next(steps)
             while True:
-                self.names += _CALL_NAMES
+                self.names += 0 if isinstance(step, Send) else _CALL_NAMES  # its calls count at their end
                 try:
                     outcome = yield step
                 except Exception as error:

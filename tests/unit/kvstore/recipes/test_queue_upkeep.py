@@ -171,9 +171,9 @@ def test_many_short_queues_are_counted_together_and_long_ones_apart(monkeypatch)
         [node] = cluster.nodes.values()
         node.seen.clear()
         assert listed(client, EVERYWHERE, 100) == (wanted, False)
-        assert len(node.seen) <= 10
+        assert len(node.seen) < 25
         node.seen.clear()
-        monkeypatch.setattr(queue_counts, "PAGE_KEYS", 2)
+        monkeypatch.setattr(queue_counts, "_BYTES_AT_ONCE", 1)
         assert listed(client, EVERYWHERE, 100) == (wanted, False)
         assert max(len(request.bodies) for request in node.seen) == 2
 
