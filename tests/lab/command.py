@@ -4,6 +4,7 @@ A scenario is a function of a seed and a directory that returns its complaints.
 """
 
 import argparse
+import os
 import re
 import shlex
 import shutil
@@ -15,6 +16,8 @@ from collections.abc import Callable, Iterable
 from itertools import count
 from pathlib import Path
 from random import SystemRandom
+
+from tests.harness.waiting import WaitedInVain
 
 type Scenario = Callable[[int, Path], Iterable[str]]
 
@@ -47,10 +50,14 @@ class Command(argparse.ArgumentParser):
 
     def _play(self, scenario: Scenario, seed: int, replay: str) -> int:
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that processes and cgroups are removed
+        for name in [name for name in os.environ if name.startswith("ASSENT_")]:
+            del os.environ[name]  # a setting of the user's own cluster must not reach the scenario
         directory = Path(tempfile.mkdtemp(prefix=f"assent-{self._name}-{seed}-"))
         print(f"seed {seed}, logs in {directory}", flush=True)
         try:
             complaints = list(scenario(seed, directory))
+        except WaitedInVain as error:
+            complaints = [str(error)]
         except KeyboardInterrupt:
             self.exit(130, f"Interrupted. The logs stay in {directory}\n")
         if not complaints:

@@ -3,12 +3,15 @@
 Pure: it knows what clients wrote down, the contents of the store at each revision, and what each node has;
 nothing of processes or sockets. The checks of the simulator judge here, too: `history.py` the operations, and
 `watching/validators.py` the watches. Each check returns complaints, a sentence for each breach.
+
+A scenario that has no such round calls the rules on plain data: `Once`, `falling_tokens`, `differences` and
+`Statuses`.
 """
 
 import math
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate, combinations, pairwise
 from typing import Any, Final
@@ -165,6 +168,20 @@ def _tallies(evidence: Evidence) -> list[str]:
     return complaints
 
 
+class Once:
+    """Judges what may be done only once: a job, a due time, a turn under a lock, a number of a counter."""
+
+    def __init__(self) -> None:
+        self.done: dict[str, object] = {}  # by whom
+
+    def look(self, deeds: Iterable[tuple[str, object]]) -> Iterator[str]:
+        """Takes what was done since the last look, and by whom."""
+        for what, who in deeds:
+            if what in self.done:
+                yield f"{what} ran twice: at {self.done[what]}, and at {who}"
+            self.done[what] = who
+
+
 def nothing_lost(evidence: Evidence) -> list[str]:
     """Each put that was acknowledged is there at the revision that its client was told."""
     complaints = []
@@ -274,12 +291,14 @@ def tokens_rise(evidence: Evidence) -> list[str]:
         if key.startswith(evidence.base + b"/guarded/") and record is not None:
             tokens[key].append(int(record[1]))
     for key, found in tokens.items():
-        complaints += [
-            f"{key!r} was written with token {later} after {earlier}"
-            for earlier, later in pairwise(found)
-            if later < earlier
-        ]
+        complaints += falling_tokens(f"{key!r} was written", found)
     return complaints
+
+
+def falling_tokens(what: str, tokens: Iterable[int]) -> list[str]:
+    """Takes the tokens in the order in which they were used."""
+    falls = [(earlier, later) for earlier, later in pairwise(tokens) if later < earlier]
+    return [f"{what} with token {later} after {earlier}" for earlier, later in falls]
 
 
 def _locks(evidence: Evidence) -> dict[bytes, list[Hold]]:
@@ -317,20 +336,25 @@ def leases_outlive_promises(evidence: Evidence) -> list[str]:
 
 def equal_states(evidence: Evidence) -> list[str]:
     """All nodes have the same content at the same revision."""
+    return differences(evidence.states)
+
+
+def differences(states: Mapping[str, Mapping[Any, Any]]) -> list[str]:
+    """Compares contents that have to be equal. Each has the name of where it was found."""
     complaints = []
-    for (one, content), (other, another) in combinations(evidence.states.items(), 2):
+    for (one, content), (other, another) in combinations(states.items(), 2):
         if content != another:
             keys = [key for key in content.keys() | another.keys() if content.get(key) != another.get(key)]
             key = min(keys)
             complaints.append(
-                f"{one} and {other} differ in {len(keys)} keys: {key!r} is {content.get(key)} "
-                f"and {another.get(key)}"
+                f"{one} and {other} differ in {len(keys)} keys: {key!r} is {content.get(key)!r:.400} "
+                f"and {another.get(key)!r:.400}"
             )
     return complaints
 
 
 class Statuses:
-    """Judges what the nodes say of themselves while the faults come. Owned by the witness."""
+    """Judges what the nodes say of themselves while the faults come."""
 
     def __init__(self) -> None:
         self.complaints: list[str] = []
@@ -339,13 +363,15 @@ class Statuses:
     def note(self, status: NodeStatus) -> None:
         """A term has one leader, and the state of each node is right."""
         if status.role == "leader":
-            leader = self._leaders.setdefault(status.term, status.node)
-            if leader != status.node:
-                self._complain(f"term {status.term} has two leaders, {leader} and {status.node}")
+            self.note_leader(status.term, status.node)
         if status.fenced is not None:
             self._complain(f"{status.node} is fenced: {status.fenced}")
         for other, difference in status.divergence.items():
             self._complain(f"{status.node} and {other} differ: {difference}")
+
+    def note_leader(self, term: int, node: str) -> None:
+        if (leader := self._leaders.setdefault(term, node)) != node:
+            self._complain(f"term {term} has two leaders, {leader} and {node}")
 
     def _complain(self, complaint: str) -> None:
         if complaint not in self.complaints:

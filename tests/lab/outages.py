@@ -18,15 +18,15 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from random import Random
 from time import monotonic
-from typing import Any, Final
+from typing import Final
 
 from kvstore.client import AssentError, AsyncClient, Client
 from kvstore.protocol import EVENT_DELETE
+from tests.harness.waiting import WaitedInVain
 from tests.lab.command import Command
-from tests.lab.files import write_whole
 from tests.lab.hosts import Lab
 from tests.lab.outage_judge import Facts, complaints_of
-from tests.lab.processes import WATCH_PORT
+from tests.lab.processes import NODE_FLAGS, WATCH_PORT, Supervised
 from tests.lab.residents import BASE, PATIENT_SECONDS, Residents
 from tests.lab.world import NODES, World, open_lab
 
@@ -34,22 +34,21 @@ KINDS: Final = "majority killed", "majority hangs", "all killed", "all stopped",
 TRIAL_SECONDS: Final = 60.0
 SHORTEST_SECONDS, LONGEST_SECONDS = 0.5, 30.0  # of an outage
 LOG_ENTRIES: Final = 20_000
-MAX_LOOKS = 1200  # for anything that has to come. Not seconds, because a slow machine slows the nodes, too
-LOOK_SECONDS: Final = 0.1
 
 
 class Trial(World):
     """Owns the nodes and programs of one seed."""
 
+    patience_seconds, look_seconds = 120.0, 0.1
+
     def __init__(self, lab: Lab, directory: Path, seed: int, program: str) -> None:
-        super().__init__(lab, directory, program=program)
+        flags = *NODE_FLAGS, "--snapshot-interval-entries", "1000000"  # so that a restart replays it all
+        super().__init__(lab, directory, program=program, flags=flags)
         self.facts, self.story = Facts(), []
         self._rng = Random(seed)
         self._unread = 0  # the first revision whose deletions are not among the facts
         self._nodes, self._endpoints = self.nodes.by_name, self.nodes.endpoints
-        for node in self._nodes.values():
-            node.arguments += ["--snapshot-interval-entries", "1000000"]  # so that a restart replays it all
-            node.start()
+        self.begin()
         self._ports = {host.name: f"tcp://{host.address}:{WATCH_PORT}" for host in self.hosts}
         self.client = Client(list(self._endpoints.values()), timeout_seconds=PATIENT_SECONDS)
 
@@ -64,13 +63,20 @@ class Trial(World):
             trouble()
             self.serve(6.0)
             residents.let_go()
-            if not _look_for(lambda: not self.client.leases().ids):
+            try:
+                self.until(self._has_no_leases, "the end of all leases")
+            except WaitedInVain:
                 left = [self.client.lease_info(each, keys=True) for each in self.client.leases().ids]
                 self.facts.left += [f"a lease of {each.ttl_seconds} s with {each.keys}" for each in left]
             self.serve(0.2)
             residents.stop_observing()
         self.read_deletions()
         return complaints_of(self.facts) + self.complaints_of_processes()
+
+    def _has_no_leases(self) -> bool:
+        with suppress(AssentError):
+            return not self.client.leases().ids
+        return False
 
     async def _write_long_log(self) -> int:
         async with AsyncClient(list(self._endpoints.values()), timeout_seconds=PATIENT_SECONDS) as client:
@@ -90,8 +96,7 @@ class Trial(World):
     def serve(self, seconds: float) -> None:
         """Waits until the cluster answers, and leaves it alone for a while."""
         now, pulses = monotonic(), self.facts.pulses
-        if not _look_for(lambda: pulses and pulses[-1].called > now):
-            raise TimeoutError(f"the cluster did not come back from: {', '.join(self.story)}")
+        self.until(lambda: pulses and pulses[-1].called > now, f"service after: {', '.join(self.story)}")
         time.sleep(seconds)
 
     def draw_trouble(self) -> None:
@@ -114,7 +119,7 @@ class Trial(World):
         is_clean = kind == "all stopped" or (kind == "restart" and rng.random() < 0.5)
         for node in victims:
             if kind == "disks hang":
-                write_whole(node.host.directory / "slow", {"seconds": seconds})
+                self.slow_disk(node.name, seconds=seconds)
             elif kind == "majority hangs":
                 node.pause()
             else:
@@ -124,28 +129,16 @@ class Trial(World):
         if count > 1:
             self.facts.outages.append((begun, begun + seconds))
         for node in victims:
-            write_whole(node.host.directory / "slow", {})
+            self.slow_disk(node.name)
             node.resume()
             node.start()
 
-    def _end(self, node: Any, *, is_clean: bool) -> None:
+    def _end(self, node: Supervised, *, is_clean: bool) -> None:
         if node.exit_code() is not None:
             raise RuntimeError(node.last_words())
-        if is_clean:
-            node.process.terminate()
-            _look_for(lambda: node.exit_code() is not None)
-        if node.exit_code() != 0:
+        if not is_clean or self.terminate(node) != 0:
             self.facts.crashes.append((node.name, monotonic()))
         node.kill()
-
-
-def _look_for(is_there: Callable[[], object]) -> bool:
-    for _ in range(MAX_LOOKS):
-        with suppress(AssentError):
-            if is_there():
-                return True
-        time.sleep(LOOK_SECONDS)
-    return False
 
 
 @contextmanager

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,7 +19,6 @@ import psutil
 from tests.lab.faults import PROXY
 from tests.lab.files import read_whole
 from tests.lab.hosts import FOUNDS_UNASKED, Host
-from tests.lab.report import Measured
 
 ROOT = Path(__file__).resolve().parents[2]
 CLIENT_PORT, PEER_PORT, WATCH_PORT = 7001, 7101, 7201
@@ -91,13 +90,17 @@ class Supervised:
             None,
         )
 
-    def measure(self) -> Measured | None:
+    def measure(self, name: str) -> Iterator[tuple[str, int, dict[str, int]]]:
+        """Yields the name, the id and the amounts of the process, and of each child that a node has."""
         if self.process is None or self.process.poll() is not None:
-            return None
+            return
         with suppress(psutil.Error):  # it has just ended, or the system does not show it to this user
-            seen = psutil.Process(self.process.pid)
-            return Measured(self.name, self.life, seen.num_fds(), int(seen.memory_info().rss))
-        return None
+            parent = psutil.Process(self.process.pid)
+            for each in (parent, *parent.children()):
+                role = [word for word in each.cmdline() if word in ("etcd", "http") and each is not parent]
+                memory, descriptors, threads = each.memory_info().rss, each.num_fds(), each.num_threads()
+                amounts = {"memory": memory, "descriptors": descriptors, "threads": threads}
+                yield " ".join([name, *role]), each.pid, amounts
 
     def last_words(self) -> str:
         return f"{self.log.stem} ended by itself with {self.exit_code()}:\n{self.log_tail()}"
@@ -117,6 +120,7 @@ class Nodes:
         status: Path,
         *,
         has_names: bool = False,
+        has_seeds: bool = False,
         program: str = "kvstore.cli",
         keys: Path | None = None,
         python: Sequence[str] = (sys.executable,),
@@ -126,10 +130,14 @@ class Nodes:
         access = ["--insecure"] if keys is None else ["--keys", str(keys)]
         program_words = [*FOUNDS_UNASKED, *python, "-m", program, "node", *access, *flags]
         where = {host.name: host.name if has_names else host.address for host in hosts}
-        members = ",".join(f"{name}=tcp://{place}:{PEER_PORT}" for name, place in where.items())
+        if has_seeds:
+            program_words += ["--seeds", ",".join(f"{place}:{PEER_PORT}" for place in where.values())]
+        else:
+            members = (f"{name}=tcp://{place}:{PEER_PORT}" for name, place in where.items())
+            program_words += ["--cluster", ",".join(members)]
         self.by_name = {
             host.name: Supervised(
-                host, [*program_words, *_flags(host, where[host.name], members)], logs / f"{host.name}.log"
+                host, [*program_words, *_flags(host, where[host.name])], logs / f"{host.name}.log"
             )
             for host in hosts
         }
@@ -193,7 +201,7 @@ class Victims:
         self._by_name[name].resume()
 
 
-def _flags(host: Host, place: str, members: str) -> list[str]:
+def _flags(host: Host, place: str) -> list[str]:
     """A host with a network of its own has several addresses, and clients use all of them."""
     any_address = "[::]" if host.pid else host.address
     flags = {
@@ -202,6 +210,5 @@ def _flags(host: Host, place: str, members: str) -> list[str]:
         "--peer": f"tcp://{place}:{PEER_PORT}",
         "--client": f"tcp://{any_address}:{CLIENT_PORT}",
         "--watch": f"tcp://{any_address}:{WATCH_PORT}",
-        "--cluster": members,
     }
     return [word for flag in flags.items() for word in flag]

@@ -3,23 +3,18 @@
 Pure: it knows numbers and their meaning, and prints nothing.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
 from textwrap import wrap
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
-MIB: Final = 1 << 20
+from tests.lab.growth import MIB, Growth, Tolerance
+
 WIDTH: Final = 100  # of the printed table
 MIN_SILENCE_SECONDS: Final = 0.05  # shorter times without an acknowledged write are none
-MIN_SAMPLES: Final = 12  # of one life, before anybody speaks of growth
-PARTS: Final = 4  # of a life, which are compared with each other
-# From the second part to the last one, a process may grow by this much: caches fill, and memory is given out
-# in large blocks.
-DESCRIPTORS: Final = 12
-MEMORY_BYTES: Final = 16 * MIB
-SCATTER: Final = 4  # times a life's deepest fall, divided by a part's length, may be a rise by chance
+# Caches fill, and memory is given out in large blocks.
+TOLERATED: Final = {"memory": Tolerance(in_all=16 * MIB), "descriptors": Tolerance(in_all=12)}
 
 
 class Fault(Protocol):
@@ -31,15 +26,6 @@ class Fault(Protocol):
     def begun(self) -> float: ...
     @property
     def ended(self) -> float: ...
-
-
-class Measured(NamedTuple):
-    """A process at a calm moment."""
-
-    name: str
-    life: int  # how often it was started before
-    descriptors: int
-    memory_bytes: int
 
 
 @dataclass(slots=True)
@@ -55,7 +41,7 @@ class Report:
     alone: dict[str, float] = field(default_factory=dict)
     among_others: dict[str, float] = field(default_factory=dict)
     complaints: list[str] = field(default_factory=list)
-    measured: list[Measured] = field(default_factory=list)
+    growth: Growth = field(default_factory=lambda: Growth(**TOLERATED))  # measured after each round
 
     def add_faults(
         self, faults: Sequence[Fault], silences: Sequence[Sequence[float]], *, one_at_a_time: bool
@@ -101,12 +87,7 @@ class Report:
             alone, among_others = (_seconds(found.get(kind)) for found in (self.alone, self.among_others))
             yield f"{kind:<24} {times:>5}  {alone:>8}  {among_others:>12}"
         yield ""
-        yield f"{'process':<8} {'open files':>12}  {'memory (MiB)':>12}   after the first → the last round"
-        for name, found in _by_name(self.measured).items():
-            first, last = found[0], found[-1]
-            files = f"{first.descriptors} → {last.descriptors}"
-            memory = f"{first.memory_bytes / MIB:.0f} → {last.memory_bytes / MIB:.0f}"
-            yield f"{name:<8} {files:>12}  {memory:>12}"
+        yield from self.growth.table()
 
 
 # Counts that are no operations.
@@ -121,37 +102,3 @@ def _seconds(seconds: float | None) -> str:
     if seconds is None:
         return "–"
     return f"{seconds:.2f} s" if seconds else f"< {MIN_SILENCE_SECONDS} s"
-
-
-def _by_name(measured: Sequence[Measured]) -> dict[str, list[Measured]]:
-    found: dict[str, list[Measured]] = defaultdict(list)
-    for each in measured:
-        found[each.name].append(each)
-    return found
-
-
-def growth(measured: Sequence[Measured]) -> Iterator[str]:
-    """A complaint for each process whose descriptors or memory only grew, as long as it lived."""
-    lives: dict[tuple[str, int], list[Measured]] = defaultdict(list)
-    for each in measured:
-        lives[each.name, each.life].append(each)
-    for (name, _), found in lives.items():
-        if len(found) < MIN_SAMPLES:
-            continue
-        if _only_grows(descriptors := [each.descriptors for each in found], DESCRIPTORS):
-            yield f"the open files of {name} only grow: {descriptors}"
-        if _only_grows(memory := [each.memory_bytes for each in found], MEMORY_BYTES):
-            yield f"the memory of {name} only grows: {[size // MIB for size in memory]} MiB"
-
-
-def _only_grows(values: Sequence[int], tolerance: int) -> bool:
-    """Whether the lowest value rises from each part of a life to the next. The first part warms up.
-
-    Connections come and go, so the lowest of a few values can lie well above the floor. What leaks never
-    comes back, so the deepest fall tells how much a process scatters. Longer parts are misled less by that.
-    """
-    length = len(values) // PARTS
-    lowest = [min(values[part * length : (part + 1) * length]) for part in range(1, PARTS)]
-    by_chance = SCATTER * max(one - other for one, other in pairwise(values)) / length
-    has_risen = lowest[-1] - lowest[0] > max(tolerance, by_chance)
-    return has_risen and all(one < other for one, other in pairwise(lowest))

@@ -1,8 +1,7 @@
 """One run of the lab: round after round, clients work while faults come, then all is healed and judged.
 
-Knows hosts, processes and faults; what was right or wrong is the verdict of `judge.py`. Every wait ends
-after a number of looks. A run ends early if the cluster does not recover, since nothing could be judged from
-then on.
+Knows hosts, processes and faults; what was right or wrong is the verdict of `judge.py`. A run ends early if
+the cluster does not recover, since nothing could be judged from then on.
 """
 
 import time
@@ -12,28 +11,21 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import Final
 
+from tests.harness.waiting import WaitedInVain
 from tests.lab import clients
 from tests.lab.clients import HEARD, LISTEN, SETTLE, WRITE, WRITTEN, Orders
 from tests.lab.faults import GREEDY, MAX_AT_ONCE, Nemesis
 from tests.lab.files import read_whole
 from tests.lab.hosts import Host, Lab
 from tests.lab.processes import CLIENT_PORT, ETCD_PORT, Supervised, Victims, proxy_of
-from tests.lab.report import Report, growth
+from tests.lab.report import Report
 from tests.lab.world import NODES, PYTHON, WITNESS, World
 
 CLIENTS: Final = ("c1", "c2")
-# For anything that has to come once all is healed. It only ends a run in which that never comes. Looks are
-# counted instead of seconds, because a machine that stands still holds up the nodes, too.
-MAX_LOOKS = 1800
 CALM_SECONDS = 2.0  # without faults: at the end of each round, and after each fault that comes alone
-TICK_SECONDS = 0.05  # from one look to the next
 FREE_ROUNDS, SPARED_ROUNDS = 4, 36
-
-
-class NotRecovered(Exception):
-    """Something did not come, though all faults were over. The message says what."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +50,8 @@ def spared(number: int) -> list[str]:
 
 class Run(World):
     """Owns all processes of one lab, and its report."""
+
+    look_seconds = 0.05  # each is also a step of the faults
 
     def __init__(self, lab: Lab, directory: Path, settings: Settings, say: Callable[[Report], None]) -> None:
         super().__init__(lab, directory, has_names=lab.is_isolated and settings.seed % 2 == 0)
@@ -118,18 +112,18 @@ class Run(World):
 
     def play(self) -> Report:
         try:
-            self._agree()
+            self.agree()
             until = time.monotonic() + self._settings.seconds
             is_last = False
             while not is_last:
                 left, whole = until - time.monotonic(), self._settings.round_seconds
                 is_last = left < 1.5 * whole
                 seconds = max(left, whole / 2) if is_last else whole
-                self.play_round(partial(self._watch_over, seconds, self.nemesis.step), is_last=is_last)
-        except NotRecovered as error:
+                self.play_round(partial(self._strike, seconds), is_last=is_last)
+        except WaitedInVain as error:
             self.report.complaints.append(str(error))
         self._note_statuses()
-        self.report.complaints += growth(self.report.measured)
+        self.report.complaints += self.report.growth.complaints()
         return self.report
 
     def play_round(self, trouble: Callable[[], None], *, is_last: bool) -> None:
@@ -144,13 +138,15 @@ class Run(World):
         self.nemesis.spared = spared(number)
         trouble()
         self.nemesis.heal()
-        self._watch_over(CALM_SECONDS)
+        self.pass_time(CALM_SECONDS)
         Orders(number, SETTLE, base, self._next_revision).give(self._orders)
-        self._wait("the last answers of all clients", lambda: self._have_answered(number, WRITTEN))
-        heard = self._agree()
+        self.until(lambda: self._have_answered(number, WRITTEN), "the last answers of all clients")
+        heard = self.agree()
         Orders(number, LISTEN, base, self._next_revision, heard).give(self._orders)
-        self._wait("the last events of all watches", lambda: self._have_answered(number, HEARD))
-        self.report.measured += [found for each in self._processes if (found := each.measure())]
+        self.until(lambda: self._have_answered(number, HEARD), "the last events of all watches")
+        for process in self._processes:
+            for measured in process.measure(process.name):
+                self.report.growth.add(*measured)
         self._judge(number, base, heard, is_last=is_last)
         self.report.rounds = number
         self._note_statuses()
@@ -160,17 +156,11 @@ class Run(World):
         known = self.report.complaints
         known += [each for each in self.nodes.complaints() if each not in known]
 
-    def _agree(self) -> int:
-        """Returns the revision that all nodes have."""
-        now = time.monotonic()
-        return int(self._wait("equal revisions of all nodes", lambda: self.nodes.agreed_revision(now)))
-
-    def _watch_over(self, seconds: float, step: Callable[[], None] = lambda: None) -> None:
+    def _strike(self, seconds: float) -> None:
         until = time.monotonic() + seconds
         while time.monotonic() < until:
-            step()
-            self._note_ends()
-            time.sleep(TICK_SECONDS)
+            self.nemesis.step()
+            self.pass_time(self.look_seconds)
 
     def _have_answered(self, number: int, what: str) -> bool:
         for client in self._clients:
@@ -190,10 +180,10 @@ class Run(World):
             heard_revision=heard,
             is_last=is_last,
         )
-        self._wait("a verdict", lambda: process.exit_code() is not None)
+        self.wait_for_end(process, "the judge")
         verdict = read_whole(answer)
         if not verdict:
-            raise NotRecovered(f"the judge gave no verdict:\n{process.log_tail()}")
+            raise WaitedInVain(f"the judge gave no verdict:\n{process.log_tail()}")
         self.report.operations.update(verdict["counts"])
         for check, complaints in verdict["complaints"].items():
             self.report.complaints += [f"round {number}, {check}: {complaint}" for complaint in complaints]
@@ -201,22 +191,12 @@ class Run(World):
         faults, self.nemesis.records = self.nemesis.records, []
         self.report.add_faults(faults, verdict["silences"], one_at_a_time=self.nemesis.most_at_once == 1)
         if not self._next_revision:
-            raise NotRecovered(f"round {number} could not be ended")
+            raise WaitedInVain(f"round {number} could not be ended")
         if not verdict["complaints"]:
             for path in self.directory.glob(f"{number:04}-*.history"):
                 path.unlink()
 
-    # -- waiting ---------------------------------------------------------------------------------------
-
-    def _wait(self, what: str, ready: Callable[[], Any]) -> Any:
-        for _ in range(MAX_LOOKS):
-            if answer := ready():
-                return answer
-            self._note_ends()
-            time.sleep(TICK_SECONDS)
-        raise NotRecovered(f"looked {MAX_LOOKS} times for {what}, in vain")
-
-    def _note_ends(self) -> None:
+    def supervise(self) -> None:
         """Processes that ended though nobody killed them. They are started again."""
         for process in (*self._processes, self._greedy):
             if process.exit_code() is None:

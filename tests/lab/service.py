@@ -14,11 +14,10 @@ from random import Random
 from kvstore.health.doctor_results import CheckResult
 from tests.harness import ailments
 from tests.harness.ailments import Ailment, Habits
-from tests.harness.waiting import wait_for
 from tests.lab.command import Command
 from tests.lab.customers import FED_BYTES
 from tests.lab.faces import TIMEOUT_SECONDS
-from tests.lab.files import read_whole, write_whole
+from tests.lab.files import read_whole
 from tests.lab.hosts import Lab
 from tests.lab.processes import CLIENT_PORT, ETCD_PORT, PEER_PORT, WATCH_PORT, Supervised
 from tests.lab.switch import Settings
@@ -49,7 +48,7 @@ class Trial(World):
         self._begin(ailment)
         yield from self._judge(ailment, ailment.grace_seconds)
         self.heal()
-        self._slow_disk(ailment.node, 0.0)
+        self.slow_disk(ailment.node)
         yield from (f"after the healing, {each}" for each in self._judge(None, ailments.RECOVERY_SECONDS))
         yield from self.complaints_of_processes(self._programs)
 
@@ -62,14 +61,14 @@ class Trial(World):
             self.start(CLIENT, "proxy", *ASSENT, "etcd", *flags),
             self.start(CLIENT, "clients", *PYTHON, "tests.lab.customers", plan),
         ]
-        wait_for(lambda: self._clients() and not self._unserved(None), "service before the fault")
+        self.until(lambda: self._clients() and not self._unserved(None), "service before the fault")
 
     def _begin(self, ailment: Ailment) -> None:
         node = ailment.node
         if ailment.kind == "hang":
             self.nodes.by_name[node].pause()
         elif ailment.kind == "slow disk":
-            self._slow_disk(node, ailment.sync_seconds)
+            self.slow_disk(node, seconds=ailment.sync_seconds)
         else:
             settings = {
                 "one direction": Settings(loss=1.0),
@@ -80,10 +79,6 @@ class Trial(World):
             for other in {*NODES, *([] if ailment.spares_clients else [CLIENT])} - {node}:
                 for way in ("in",) if settings.closed_port else ailment.ways:
                     self.lab.switch.change(*((other, node) if way == "in" else (node, other)), settings)
-
-    def _slow_disk(self, node: str, seconds: float) -> None:
-        host = self.lab.hosts[node]
-        write_whole(host.outside(host.directory / "slow"), {"seconds": seconds})
 
     def _judge(self, ailment: Ailment | None, grace_seconds: float) -> Iterator[str]:
         began = time.monotonic()
@@ -108,9 +103,8 @@ class Trial(World):
     def _misdiagnosed(self, ailment: Ailment | None) -> Iterator[str]:
         """The timings of the last minutes blame nobody wrongly here: all hosts share the processors."""
         flags = "--endpoints", self.endpoints, "--write-out", "json"
-        doctor = self.start(CLIENT, f"doctor-{time.monotonic():.0f}", *ASSENT, *flags, "doctor")
-        wait_for(lambda: doctor.exit_code() is not None, "the end of doctor")
-        results = [CheckResult(**each) for each in json.loads(doctor.log.read_text())["findings"]]
+        doctor = self.run(CLIENT, *ASSENT, *flags, "doctor")
+        results = [CheckResult(**each) for each in json.loads(doctor.output)["findings"]]
         sick = ailment and ailment.node
         due = [
             each for each in results if each.check not in ailments.RECENT or sick in ailments.blamed_by(each)

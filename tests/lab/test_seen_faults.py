@@ -5,7 +5,6 @@ five seconds" is within five looks, however slow the machine is.
 """
 
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import permutations
@@ -15,24 +14,21 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.health.quantiles import quantile
 from kvstore.http.monitor.rates import increase
-from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
 from tests.lab.faults import Nemesis
-from tests.lab.files import read_whole, write_whole
-from tests.lab.hosts import Lab, warn_if_missing
-from tests.lab.processes import Nodes, Supervised, Victims
+from tests.lab.files import read_whole
+from tests.lab.hosts import DISK_BYTES, Lab, warn_if_missing
+from tests.lab.processes import Victims
+from tests.lab.world import ASSENT, NODES, PYTHON, WITNESS, World, open_lab
 
-NODES: Final = ("n1", "n2", "n3")
 CLIENT: Final = "c1"
 HTTP_PORT: Final = 7301
 LOOKS: Final = 5
 SLOW_SECONDS: Final = 0.05
 BEHIND_ENTRIES: Final = 100
 LOST_SHARE: Final = 0.01  # of the packets that a node sends; the page emphasises more
-MAX_GLANCES = 1200  # at the last look, for an alarm or a cluster that is well. It only ends a run that hangs
 LOAD = """
-import sys
 from kvstore.client import AssentError, Client
-with Client(sys.argv[1], keys=sys.argv[2], timeout_seconds=1) as client:
+with Client(sys.argv[1], timeout_seconds=1) as client:
     while True:
         try:
             revision = client.put("/load", bytes(20_000)).revision
@@ -196,43 +192,24 @@ class Worst(Random):
 # ---------------------------------------------------------------- the cluster and its operator
 
 
-class Scene:
+class Scene(World):
     """Nodes under load, and a monitor that looks at them from a host without faults. Owned by the test."""
 
+    look_seconds = 0.05
+
     def __init__(self, lab: Lab, directory: Path) -> None:
-        keys = ClusterKeys(new_pair())
-        cluster_file, root_file = directory / "cluster.key", directory / "root.key"
-        write_cluster_keys(cluster_file, keys)
-        write_client_keys(root_file, keys.root_client())
-        self._file = directory / "look.json"
-        hosts = [lab.hosts[name] for name in NODES]
-        self.nodes = nodes = Nodes(
-            hosts,
-            directory,
-            self._file,
-            has_names=lab.is_isolated,
-            program="tests.lab.hasty_node",
-            keys=cluster_file,
+        super().__init__(
+            lab, directory, has_keys=True, has_names=lab.is_isolated, program="tests.lab.hasty_node"
         )
+        for node in self.nodes.by_name.values():
+            node.start()
         # Where hosts share the machine's loopback interface, other programs may use this port of 127.0.0.1.
-        http_at = f"{'127.0.0.1' if lab.is_isolated else lab.hosts['watcher'].address}:{HTTP_PORT}"
-        plan = {"endpoints": nodes.endpoints, "url": f"http://{http_at}", "keys": str(root_file)}
-        write_whole(directory / "plan.json", plan | {"answer": str(self._file)})
-        for process in nodes.by_name.values():
-            process.start()
-        endpoints = ",".join(nodes.endpoints.values())
-        http = ["kvstore.cli", "--endpoints", endpoints, "--keys", str(root_file), "http"]
-        self.load, *others = (
-            Supervised(lab.hosts[host], [sys.executable, *words], directory / f"{name}.log")
-            for host, name, words in (
-                (CLIENT, "load", ["-c", LOAD, endpoints, str(root_file)]),
-                ("watcher", "http", ["-m", *http, "--listen", http_at]),
-                ("watcher", "monitor", ["-m", "tests.lab.monitor", str(directory / "plan.json")]),
-            )
-        )
-        for process in (self.load, *others):
-            process.start()
-        self.victims = Victims(nodes, [self.load])
+        http_at = f"{'127.0.0.1' if lab.is_isolated else lab.hosts[WITNESS].address}:{HTTP_PORT}"
+        plan = self.plan("look", url=f"http://{http_at}", keys=str(directory / "root.key"))
+        self.load = self.start(CLIENT, "load", sys.executable, "-c", LOAD, self.endpoints)
+        self.start(WITNESS, "http", *ASSENT, "--endpoints", self.endpoints, "http", "--listen", http_at)
+        self.start(WITNESS, "monitor", *PYTHON, "tests.lab.monitor", plan)
+        self.victims = Victims(self.nodes, [self.load])
         self.nemesis = Nemesis(lab, self.victims, Random(1), servers=NODES, clients=[CLIENT])
 
     def look(self, after: int = 0) -> Look:
@@ -240,13 +217,13 @@ class Scene:
         return self.wait("another look", lambda look: look["number"] > after)
 
     def wait(self, what: str, is_there: Callable[[Look], bool]) -> Look:
-        look: Look = {}
-        for _ in range(MAX_GLANCES):
-            look = read_whole(self._file)
-            if look and look["cluster"] and is_there(look):
-                return look
-            time.sleep(0.05)
-        raise AssertionError(f"waited for {what}, in vain: {look}")
+        file = self.directory / "look.json"
+
+        def found() -> Look | None:
+            look = read_whole(file)
+            return look if look and look["cluster"] and is_there(look) else None
+
+        return self.until(found, lambda: f"{what}: {read_whole(file)}", seconds=60)
 
     def wait_for_alarm(self, name: str, kind: str) -> None:
         self.wait(f"{name} of {kind}", lambda look: name in alarms_of(look))
@@ -282,7 +259,7 @@ def alarms_of(look: Look) -> set[str]:
 
 
 def test_each_fault_shows_within_seconds_and_one_that_lasts_raises_its_alarm(tmp_path: Path) -> None:
-    with Lab(tmp_path / "hosts", [*NODES, CLIENT, "watcher"]) as lab:
+    with open_lab(tmp_path, CLIENT, isolated=None, disk_bytes=DISK_BYTES) as lab:
         warn_if_missing(lab.reason)
         scene = Scene(lab, tmp_path)
         kinds = scene.nemesis._kinds

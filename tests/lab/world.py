@@ -10,14 +10,17 @@ A scenario derives from `World`, and adds its own programs, faults and checks. E
 output to NAME.log in the directory, which all hosts see.
 """
 
+import shlex
+import shutil
 import sys
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvstore.system.key_files import ClusterKeys, new_pair, write_client_keys, write_cluster_keys
-from tests.harness.waiting import What, wait_for
+from tests.harness.waiting import WaitedInVain, What
+from tests.lab.clock import Clock
 from tests.lab.files import write_whole
 from tests.lab.hosts import Lab
 from tests.lab.processes import Nodes, Supervised
@@ -26,33 +29,40 @@ NODES: Final = ("n1", "n2", "n3")
 WITNESS: Final = "witness"  # a host that no fault hits
 PYTHON: Final = (sys.executable, "-m")
 ASSENT: Final = (*PYTHON, "kvstore.cli")
-LOOK_SECONDS: Final = 0.2
 
 
-def open_lab(directory: Path, *hosts: str, isolated: bool | None = True) -> Lab:
+class Ended(NamedTuple):
+    code: int
+    output: str
+    errors: str
+
+
+def open_lab(directory: Path, *hosts: str, isolated: bool | None = True, disk_bytes: int = 1 << 30) -> Lab:
     """Returns a lab with hosts for the nodes, for the witness, and for these programs.
 
     The scenario's own process reaches the nodes only if the hosts are not isolated.
     """
-    return Lab(directory / "hosts", [*NODES, *hosts, WITNESS], isolated=isolated, disk_bytes=1 << 30)
+    return Lab(directory / "hosts", [*NODES, *hosts, WITNESS], isolated=isolated, disk_bytes=disk_bytes)
 
 
 class World:
     """Owns one cluster. `options` are those of `Nodes`. With keys, each program is root."""
 
     patience_seconds = 90.0  # for anything that has to come; it only ends a run that hangs
+    look_seconds = 0.2
 
     def __init__(
         self, lab: Lab, directory: Path, *, size: int = 3, has_keys: bool = False, **options: Any
     ) -> None:
         self.lab, self.directory = lab, directory
         self.hosts = [lab.hosts[name] for name in NODES[:size]]
-        self._before_programs: list[str] = []
+        self.clock, self._looked_at = Clock(), time.monotonic()
+        self.environment: list[str] = []  # of programs, as NAME=VALUE
         if has_keys:
             keys, options["keys"] = ClusterKeys(new_pair()), directory / "cluster.key"
             write_cluster_keys(options["keys"], keys)
             write_client_keys(directory / "root.key", keys.root_client())
-            self._before_programs = ["env", f"ASSENT_KEYS={directory / 'root.key'}"]
+            self.environment.append(f"ASSENT_KEYS={directory / 'root.key'}")
         self.nodes = Nodes(self.hosts, directory, directory / "status.json", **options)
         self.endpoints = ",".join(self.nodes.endpoints.values())
 
@@ -67,13 +77,33 @@ class World:
 
     def program(self, host: str, name: str, *words: object) -> Supervised:
         """Returns a program that does not run yet."""
-        command = [*self._before_programs, *map(str, words)]
+        command = ["env", *self.environment, *map(str, words)]
         return Supervised(self.lab.hosts[host], command, self.directory / f"{name}.log")
 
     def start(self, host: str, name: str, *words: object) -> Supervised:
         program = self.program(host, name, *words)
         program.start()
         return program
+
+    def run(self, host: str, *words: object, typed: str = "/dev/null") -> Ended:
+        """Runs a command to its end, with the file `typed` as its input. `commands.log` gets what it said."""
+        output, line = self.directory / "command.out", shlex.join(map(str, words))
+        redirected = f"exec {line} <{shlex.quote(typed)} >{shlex.quote(str(output))}"
+        command = self.start(host, "command", "sh", "-c", redirected)
+        code = self.wait_for_end(command, line)
+        ended = Ended(code, output.read_text(errors="replace"), command.log.read_text(errors="replace"))
+        command.log.unlink()
+        with (self.directory / "commands.log").open("a") as log:
+            log.write(f"{time.strftime('%FT%TZ', time.gmtime())} {line}: {code}\n")
+            log.write(f"{ended.output[:4000]}{ended.errors}\n")
+        return ended
+
+    def output_of(self, host: str, *words: object, typed: str = "/dev/null") -> str:
+        """Runs a command that has to succeed."""
+        ended = self.run(host, *words, typed=typed)
+        if ended.code:
+            raise WaitedInVain(f"`{' '.join(map(str, words))}` ended with {ended.code}: {ended.errors}")
+        return ended.output
 
     def plan(self, name: str, /, **fields: object) -> Path:
         """Writes a file of orders for a program, which answers in NAME.json."""
@@ -99,9 +129,28 @@ class World:
             self.lab.switch.cut(host, node)
             self.lab.switch.cut(node, host)
 
+    def terminate(self, program: Supervised) -> int:
+        """Sends SIGTERM to a node or program, and returns its exit code."""
+        program.process.terminate()
+        return self.wait_for_end(program, f"{program.log.stem} after SIGTERM")
+
+    def data_of(self, node: str) -> Path:
+        host = self.lab.hosts[node]
+        return host.outside(host.directory / "data")
+
+    def lose_disk(self, node: str) -> None:
+        """The node stays down."""
+        self.nodes.by_name[node].kill()
+        shutil.rmtree(self.data_of(node))
+
+    def slow_disk(self, node: str, **slowness: float) -> None:
+        """Needs the program ailing_node.py, which explains the fields. Without any, the disk is well."""
+        write_whole(self.data_of(node).with_name("slow"), slowness)
+
     def heal(self) -> None:
         """Ends all faults of the network, and lets all nodes run."""
-        self.lab.switch.heal()
+        if self.lab.is_isolated:
+            self.lab.switch.heal()
         for node in self.nodes.by_name.values():
             node.resume()
             node.start()
@@ -111,20 +160,39 @@ class World:
     def supervise(self) -> None:
         """Runs at each look of a wait. A scenario restarts its programs here."""
 
-    def until[T](self, condition: Callable[[], T | None], what: What) -> T:
-        """Returns the first true result of `condition`. Raises WaitedInVain once the patience is used up."""
-
-        def look() -> T | None:
-            self.pass_time(LOOK_SECONDS)
-            return condition()
-
-        return wait_for(look, what, seconds=self.patience_seconds)
-
     def pass_time(self, seconds: float) -> None:
-        until = time.monotonic() + seconds
-        while time.monotonic() < until:
-            time.sleep(min(seconds, LOOK_SECONDS))
+        until = self._read_clock() + seconds
+        while self.clock.now < until:
+            time.sleep(min(seconds, self.look_seconds))
+            self._read_clock()
             self.supervise()
+
+    def _read_clock(self) -> float:
+        before, self._looked_at = self._looked_at, time.monotonic()
+        self.clock.advance(self._looked_at - before)
+        return self.clock.now
+
+    def until[T](
+        self, condition: Callable[[], T | None], what: What, *, seconds: float = 0, pause_seconds: float = 0
+    ) -> T:
+        """Returns the first true result of `condition`. Raises WaitedInVain after `seconds`, or the patience.
+
+        A condition that is dear gets a longer pause between its calls.
+        """
+        seconds = seconds or self.patience_seconds
+        give_up_at = self._read_clock() + seconds
+        self.pass_time(self.look_seconds)
+        while not (result := condition()):
+            if self.clock.now > give_up_at:
+                raise WaitedInVain(f"waited {seconds:g} s in vain for {what() if callable(what) else what}")
+            self.pass_time(pause_seconds or self.look_seconds)
+        return result
+
+    def wait_for_end(self, program: Supervised, what: str) -> int:
+        """Returns the exit code. Nobody takes this end for a fault."""
+        process, program.process = program.process, None
+        self.until(lambda: process.poll() is not None, f"the end of {what}")
+        return process.returncode
 
     def leader(self) -> str:
         return self.until(self.nodes.leader, "a leader")

@@ -8,12 +8,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.harness.waiting import WaitedInVain
 from tests.lab.faults import Fault
 from tests.lab.hosts import warn_if_missing
 from tests.lab.judge import Evidence, no_silent_watch
 from tests.lab.records import Round, read_round
-from tests.lab.report import Measured, Report, growth
-from tests.lab.run import SPARED_ROUNDS, NotRecovered, Run, Settings, lab_run
+from tests.lab.report import Report
+from tests.lab.run import SPARED_ROUNDS, Settings, lab_run
+from tests.lab.world import World, open_lab
 
 SECONDS = 30.0
 MAX_LOOKS = 600  # at the histories, two a second. It only ends a test that hangs
@@ -87,18 +89,19 @@ def test_a_proxy_that_ignores_require_leader_is_seen_and_no_other_one(tmp_path: 
     assert all("silent watches: the watch at the proxy of n1" in each for each in run.report.complaints)
 
 
-def test_a_machine_that_stands_still_uses_up_no_patience(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_machine_that_stands_still_uses_up_no_patience(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The nodes stood still, too. Whatever the clock says, the run looks again."""
     hours = itertools.count(0, 3600)
     monkeypatch.setattr(
-        "tests.lab.run.time", SimpleNamespace(monotonic=lambda: next(hours), sleep=lambda _: None)
+        "tests.lab.world.time", SimpleNamespace(monotonic=lambda: next(hours), sleep=lambda _: None)
     )
-    run = object.__new__(Run)
-    monkeypatch.setattr(run, "_note_ends", lambda: None)
-    looks = iter([0, 0, 7])
-    assert run._wait("a revision", lambda: next(looks)) == 7
-    with pytest.raises(NotRecovered, match="for a revision, in vain"):
-        run._wait("a revision", lambda: 0)
+    with open_lab(tmp_path, isolated=False) as lab:
+        world, looks = World(lab, tmp_path), iter([0, 0, 7])
+        assert world.until(lambda: next(looks), "a revision") == 7
+        with pytest.raises(WaitedInVain, match="in vain for a revision"):
+            world.until(lambda: 0, "a revision")
 
 
 def test_a_silence_belongs_to_its_cause_or_to_all_that_came_at_once() -> None:
@@ -114,27 +117,28 @@ def test_a_silence_belongs_to_its_cause_or_to_all_that_came_at_once() -> None:
         assert none == {}
 
 
-@pytest.mark.parametrize("grows", ["descriptors", "memory"])
-def test_a_process_that_only_grows_is_named(grows: str) -> None:
-    rising, level = range(40), [5] * 40
-    files, mib = (rising, level) if grows == "descriptors" else (level, rising)
-    samples = [Measured("n1", 1, one, other << 21) for one, other in zip(files, mib, strict=True)]
-    [complaint] = growth(samples)
-    assert grows.replace("descriptors", "open files") in complaint and "n1" in complaint
-    restarted = [each._replace(life=number // 10) for number, each in enumerate(samples)]
-    assert not list(growth(restarted))
+def grown(what: str, amounts: list[int], *, life_length: int = 1000) -> list[str]:
+    growth = Report().growth
+    for number, amount in enumerate(amounts):
+        growth.add("n1", number // life_length, {what: amount})
+    return list(growth.complaints())
+
+
+@pytest.mark.parametrize(("what", "step"), [("descriptors", 1), ("memory", 1 << 21)])
+def test_a_process_that_only_grows_is_named(what: str, step: int) -> None:
+    rising = [step * number for number in range(40)]
+    [complaint] = grown(what, rising)
+    assert what in complaint and "n1" in complaint
+    assert not grown(what, [5 * step] * 40)
+    assert not grown(what, rising, life_length=10)
 
 
 def test_connections_that_come_and_go_are_no_leak_and_hide_none():
     seen = [87, 100, 111, 102, 116, 88, 105, 130, 91, 107, 101, 122, 119, 104]  # of a client process
-
-    def complaints(files):
-        return list(growth([Measured("c2", 1, each, 1 << 26) for each in files]))
-
-    assert not complaints(seen)
+    assert not grown("descriptors", seen)
     # A connection has four descriptors. One is lost in each round that the process is spared.
     life = (seen * 3)[:SPARED_ROUNDS]
-    assert not complaints(life)
-    assert complaints([each + 4 * number for number, each in enumerate(life)])
+    assert not grown("descriptors", life)
+    assert grown("descriptors", [each + 4 * number for number, each in enumerate(life)])
     # A steady process may not even lose one descriptor in a round.
-    assert complaints([70 + number % 5 + number for number in range(SPARED_ROUNDS)])
+    assert grown("descriptors", [70 + number % 5 + number for number in range(SPARED_ROUNDS)])

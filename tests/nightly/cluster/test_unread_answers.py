@@ -1,12 +1,13 @@
 """A real node with 300 MiB survives clients that ask for more than that, and read nothing."""
 
+import resource
 import sys
 
 import pytest
 import zmq
 
 from kvstore import protocol
-from tests.lab.campaigns.memory.nodes import LimitedCluster
+from tests.harness.process_cluster import ProcessCluster
 
 pytestmark = [pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit")]
 
@@ -16,9 +17,15 @@ GETS = {
 }
 
 
+class LimitedCluster(ProcessCluster):
+    def start(self, name):
+        super().start(name)
+        resource.prlimit(self.pid(name), resource.RLIMIT_DATA, (300 << 20, 300 << 20))
+
+
 @pytest.mark.parametrize("way", GETS)
 def test_a_client_that_reads_is_served_beside_eight_that_do_not(tmp_path, way):
-    with LimitedCluster(tmp_path, 300, size=1) as cluster, zmq.Context() as context:
+    with LimitedCluster(tmp_path, size=1) as cluster, zmq.Context() as context:
         context.linger, context.rcvtimeo, context.rcvhwm = 0, 60_000, 1
         reader, *deaf = sockets = [context.socket(zmq.DEALER) for _ in range(9)]
         try:

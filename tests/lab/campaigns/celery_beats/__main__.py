@@ -10,6 +10,7 @@ import socket
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from itertools import cycle
 from pathlib import Path
@@ -21,6 +22,7 @@ from kvstore.recipes import Jobs
 from kvstore.testing.ports import free_ports
 from tests.lab.command import Command
 from tests.lab.hosts import Lab
+from tests.lab.judge import Once
 from tests.lab.processes import Supervised
 from tests.lab.world import PYTHON, World, open_lab
 from tests.unit.actors.proxy import Proxy
@@ -98,8 +100,9 @@ class Shop(World):
         if kind == "beat killed":
             beat.restart()
         elif kind == "beat ended":
-            beat.process.terminate()
-            assert beat.process.wait(WAIT_SECONDS) == 0, f"SIGTERM ends a beat with {beat.exit_code()}"
+            code = self.terminate(beat)
+            assert code == 0, f"SIGTERM ends a beat with {code}"
+            beat.start()
         elif kind == "beat paused":
             beat.pause()
             self.let_run(3)
@@ -118,7 +121,7 @@ class Shop(World):
                 each.restart()
 
 
-def strike_and_judge(shop: Shop, seed: int, seconds: float) -> None:
+def strike_and_judge(shop: Shop, seed: int, seconds: float) -> Iterator[str]:
     rng, harms = random.Random(seed), Counter()
     kinds = cycle(
         ["beat killed after its claim", CUT, "beat killed", "beat paused", "leader killed", "beat ended"]
@@ -141,12 +144,16 @@ def strike_and_judge(shop: Shop, seed: int, seconds: float) -> None:
     print(", ".join(f"{number} times {kind}" for kind, number in harms.items()))
     print(f"{len(due)} due times: {len(done)} tasks done, {len(done) - len(set(done))} of them twice")
     print(f"{len(lost)} lost on purpose, {len(due - {*done, *lost})} others not sent; the job shows {counts}")
-    assert len(done) == len(set(done)), "a task was sent twice"
-    assert lost and not set(lost) & set(done), "a lost run was repeated"
-    assert counts["died"] >= len(lost), "a lost run is not shown"
-    # A cut may come between a claim and its send, and so costs one run at most.
-    assert counts["failed"] <= harms[CUT], "a beat without a broker went on claiming"
-    assert len(done) + len(lost) <= sum(counts.values())
+    fates = [*((each, "the worker") for each in done), *((each, "a beat that died") for each in lost)]
+    yield from Once().look((f"the task of {second}", who) for second, who in fates)
+    problems = {
+        "no run was lost on purpose": not lost,
+        "a lost run is not shown": counts["died"] < len(lost),
+        # A cut may come between a claim and its send, and so costs one run at most.
+        "a beat without a broker went on claiming": counts["failed"] > harms[CUT],
+        "a run is not counted": len(fates) > sum(counts.values()),
+    }
+    yield from (problem for problem, is_found in problems.items() if is_found)
 
 
 def main() -> int:
@@ -157,8 +164,7 @@ def main() -> int:
     def play(seed: int, directory: Path) -> list[str]:
         with open_lab(directory, APPS, isolated=False) as lab, ExitStack() as stack:
             shop = Shop(lab, directory, stack, options.redis)
-            strike_and_judge(shop, seed, 60 * options.minutes)
-            return shop.complaints_of_processes()
+            return [*strike_and_judge(shop, seed, 60 * options.minutes), *shop.complaints_of_processes()]
 
     return command.play(play, options.seed)
 

@@ -18,7 +18,7 @@ from signal import SIGCONT, SIGKILL, SIGSTOP
 from kvstore.protocol.remedies import REMEDIES
 from tests.lab.campaigns.chaos.world import NODES, JudgedWorld
 from tests.lab.command import Command
-from tests.simulator.forming.real import ASSENT
+from tests.lab.world import ASSENT
 from tests.simulator.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS
 from tests.simulator.tracing import Violation
 
@@ -100,9 +100,6 @@ class Campaign(JudgedWorld):
     def answer_alarm(self) -> list[str]:
         """Returns the words of the command that the operator is asked for, if any."""
         return ["member", "replace", *self._hurt] if len(self._hurt) == 1 and self.asks_for_operator() else []
-
-    def _judge(self) -> dict:
-        return {}  # each step has done that
 
     def fault(self) -> None:
         fault, name, seconds = self.rng.choice(self.faults), self.rng.choice(NODES), self.rng.uniform(0, 8)

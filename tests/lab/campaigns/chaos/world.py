@@ -1,18 +1,22 @@
-"""Real nodes whose volumes come and go, and the judge of what they do.
+"""Real nodes whose volumes come and go, and the checks of those volumes.
+
+The hosts, the writer and their checks are those of the campaign `forming`, whose stories also run in the
+simulator.
 
 A node's data directory is a symbolic link to a volume. So its path leads elsewhere in one step, as at a
 mount.
 """
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from signal import SIGKILL
 
+from tests.lab.judge import Statuses
 from tests.simulator.forming.real import RealWorld
-from tests.simulator.forming.world import NAMES, spoiled
+from tests.simulator.forming.world import NAMES, Seen
 from tests.simulator.tracing import Violation
 
 NODES = NAMES[:5]
@@ -31,8 +35,7 @@ class JudgedWorld(RealWorld):
         self.leader = NODES[0]  # the last one that has said so
         self.statuses: dict[str, dict] = {}
         self._read = dict.fromkeys(NODES, 0)  # bytes of each log
-        self._leaders: dict[tuple[int, str], str] = {}  # by the number of restores, and the term
-        self._twice = ""
+        self._terms: dict[int, Statuses] = defaultdict(Statuses)  # by the number of restores
         self._rebuilds: Counter[str] = Counter()
         # The volumes with data that counts: its owner, its storage id, and the owner's rebuilds until then.
         self._data: dict[Path, tuple[str, str, int]] = {}
@@ -52,10 +55,8 @@ class JudgedWorld(RealWorld):
         return before
 
     def damage(self, name: str) -> None:
-        volume = self.volume_of(name)
-        for path in spoiled(sorted(volume.rglob("*")), volume, self.rng):
-            path.write_bytes(path.read_bytes()[:20])
-        if not storage_id_in(volume):
+        super().damage(name)
+        if not storage_id_in(volume := self.volume_of(name)):
             self._data.pop(volume, None)
 
     def read_logs(self, at_event: Callable[[str, str], None]) -> None:
@@ -68,8 +69,7 @@ class JudgedWorld(RealWorld):
                 text = lines.decode(errors="replace")
                 for term in re.findall(r"role=leader term=(\d+)", text):
                     self.leader = name
-                    if (other := self._leaders.setdefault((self._losses, term), name)) != name:
-                        self._twice = f"{other} and {name} both led term {term}"
+                    self._terms[self._losses].note_leader(int(term), name)
                 self._rebuilds.update(re.findall(r"event=rebuild_begun member=(\w+)", text))
                 for event in re.findall(r"event=(\w+)", text):
                     at_event(name, event)
@@ -92,18 +92,21 @@ class JudgedWorld(RealWorld):
         found = zip(self._running, self._ask("statuses", self._endpoints()))
         self.statuses = {name: status for name, status in found if status}
         for name, status in self.statuses.items():
-            cluster = status["cluster_id"], status["founding"] or ""
-            is_founded = status["has_seeds"] or status["is_counted"]  # a list's first leader may still fail
-            if status["role"] == "leader" and is_founded and cluster not in self.clusters:
-                self.clusters.append(cluster)
             if self.is_whole(name):
                 data = name, status["storage_id"], self._rebuilds[name]
                 self._data.setdefault(self.volume_of(name), data)
-        if len(self.clusters) > self._losses + 1:
-            raise Violation(f"a second cluster has had a leader: {self.clusters}")
-        if self._twice:
-            raise Violation(self._twice)
+        self._judge()
+        if complaints := [each for terms in list(self._terms.values()) for each in terms.complaints]:
+            raise Violation(complaints[0])
         self._judge_volumes()
+
+    def look(self) -> dict[str, Seen]:
+        """Tells the check for a second cluster who leads which. The first leader of a list may still fail."""
+        return {
+            name: Seen((status["cluster_id"], status["founding"] or ""), status["role"] == "leader")
+            for name, status in self.statuses.items()
+            if status["has_seeds"] or status["is_counted"]
+        }
 
     def _judge_volumes(self) -> None:
         for volume, (name, storage_id, rebuilds) in list(self._data.items()):

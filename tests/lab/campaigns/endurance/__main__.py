@@ -16,14 +16,14 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from tests.harness.waiting import WaitedInVain
 from tests.lab.campaigns.endurance.campaign import WELL, Campaign
-from tests.lab.campaigns.endurance.deployment import DISK_BYTES, HOSTS, Deployment
+from tests.lab.campaigns.endurance.deployment import DISK_BYTES, HOSTS
 from tests.lab.campaigns.endurance.program import MINUTES
 from tests.lab.campaigns.endurance.runbooks import RUNBOOKS, Runbook, in_random_order
 from tests.lab.campaigns.endurance.times import Times
 from tests.lab.command import Command
-from tests.lab.hosts import ROOT, Lab
-from tests.lab.run import NotRecovered
+from tests.lab.world import open_lab
 
 MIN_MINUTES = 3
 
@@ -32,7 +32,7 @@ def play(campaign: Campaign, runbooks: list[Runbook], seed: int) -> None:
     times, random = campaign.times, Random(seed)
     # The last stretch is calm, and lasts until each idle client has woken once more.
     calm_at = time.monotonic() + times.minutes * 60 - times.sleep_seconds
-    campaign.set_up()
+    campaign.begin()
     campaign.say(f"all is well: {campaign.state()}")
     for runbook in in_random_order(runbooks, random, lambda: (calm_at - time.monotonic()) / 60 / times.scale):
         campaign.hold(times.seconds(1), WELL)
@@ -49,38 +49,27 @@ def play(campaign: Campaign, runbooks: list[Runbook], seed: int) -> None:
     campaign.see_archive_restore()
 
 
-def _set_environment(directory: Path, times: Times) -> None:
-    """All processes inherit it. A setting of the user's own cluster must not reach them."""
-    for name in [name for name in os.environ if name.startswith("ASSENT_")]:
-        del os.environ[name]
-    (directory / "tmp").mkdir()
-    os.environ.update(
-        {"PYTHONPATH": str(ROOT), "TMPDIR": str(directory / "tmp"), MINUTES: str(times.minutes)}
-    )
-
-
 def endure(options: argparse.Namespace, seed: int, directory: Path) -> list[str]:
     times, begun_at = Times(options.minutes), time.monotonic()
 
     def say(text: str) -> None:
         print(f"{(time.monotonic() - begun_at) / 60:5.1f} min  {text}", flush=True)
 
-    _set_environment(directory, times)
-    with chdir(directory), Lab(directory / "hosts", HOSTS, isolated=True, disk_bytes=DISK_BYTES) as lab:
-        campaign = Campaign(Deployment(lab, times, is_planted=options.plant), times, say)
+    (directory / "tmp").mkdir()
+    os.environ.update({"TMPDIR": str(directory / "tmp"), MINUTES: str(times.minutes)})  # for all processes
+    with chdir(directory), open_lab(directory, *HOSTS, disk_bytes=DISK_BYTES) as lab:
+        campaign = Campaign(lab, directory, times, say, is_planted=options.plant)
         try:
             play(campaign, [each for each in RUNBOOKS if each.name in options.only], seed)
-        except NotRecovered as error:
+        except WaitedInVain as error:
             campaign.complain([str(error)])
         except KeyboardInterrupt:
             campaign.complain(["the campaign was interrupted"])
-        campaign.complain(campaign.growth.complaints())
+        campaign.complain([*campaign.growth.complaints(), *campaign.nodes.complaints()])
     say(campaign.state())
     print("", *campaign.growth.table(), "", sep="\n")
-    calls = campaign.calls
-    print(
-        f"The machine stood still for {calls.lost_seconds:.0f} s, which excused {calls.excused} failed calls."
-    )
+    lost_seconds, excused = campaign.clock.lost_seconds, campaign.calls.excused
+    print(f"The machine stood still for {lost_seconds:.0f} s, which excused {excused} failed calls.")
     return campaign.complaints
 
 

@@ -4,16 +4,12 @@ All hosts share the campaign's directory, which is the working directory, and ha
 """
 
 import os
-import shutil
 import subprocess
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final
-
-import psutil
 
 from tests.harness.disk_use import disk_bytes
 from tests.lab.campaigns.endurance.clients import Plan
@@ -23,9 +19,9 @@ from tests.lab.campaigns.endurance.times import Times
 from tests.lab.files import write_whole
 from tests.lab.hosts import Host, Lab
 from tests.lab.processes import CLIENT_PORT, ETCD_PORT, WATCH_PORT, Supervised
-from tests.lab.world import NODES, PYTHON
+from tests.lab.world import NODES, PYTHON, World
 
-HOSTS: Final = (*NODES, "apps", "edge", "far", "backup", "desk")
+HOSTS: Final = ("apps", "edge", "far", "backup", "desk")
 DISK_BYTES: Final = 512 << 20
 ASSENT: Final = (*PYTHON, "tests.lab.campaigns.endurance.program")
 JOURNAL: Final = Path("calls.journal")
@@ -35,27 +31,26 @@ ENCRYPTED: Final = ("--encryption-key", ARCHIVE_KEY)
 _NEW_KEY: Final = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 365"
 
 
-class Deployment:
-    """Owned by a campaign. It starts nothing by itself."""
+class Deployment(World):
+    """It starts nothing by itself."""
 
-    def __init__(self, lab: Lab, times: Times, *, is_planted: bool) -> None:
-        self.hosts = lab.hosts
-        self._times = times
+    def __init__(self, lab: Lab, directory: Path, times: Times, *, is_planted: bool) -> None:
+        super().__init__(lab, directory)
+        self.times = times
         self.lost_disks: Counter[str] = Counter()
-        self.addresses = [lab.hosts[name].address for name in NODES]
-        self.endpoints = ",".join(f"tcp://{address}:{CLIENT_PORT}" for address in self.addresses)
         self.archive = lab.hosts["backup"].directory / "archive"
         lab.hosts["backup"].outside(self.archive).mkdir()
-        self.nodes = {name: self._node(lab.hosts[name]) for name in NODES}
+        for node in self.nodes.by_name.values():
+            node.arguments = self._line_of(node.host)
         self.archiver = self._archiver()
         edge = [*PYTHON, "tests.lab.campaigns.endurance.edge", lab.hosts["edge"].address, self.endpoints]
-        self.balancer = Supervised(lab.hosts["edge"], edge, Path("edge.log"))
+        self.balancer = self.program("edge", "edge", *edge)
         for name in NODES:  # the far host reaches only the balancer
             lab.switch.cut("far", name)
         self.plans = [
             Plan(
                 f"{kind}-{host}",
-                [lab.hosts["edge"].address] if host == "far" else self.addresses,
+                [lab.hosts["edge"].address] if host == "far" else [each.address for each in self.hosts],
                 str(JOURNAL),
                 times.minutes,
                 is_idle=kind == "idle",
@@ -65,11 +60,12 @@ class Deployment:
             for kind in ("busy", "idle")
             for host in ("apps", "far")
         ]
-        self.clients = {plan.name: self._clients(plan) for plan in self.plans}
-        self.processes = {**self.nodes, "archiver": self.archiver, "balancer": self.balancer, **self.clients}
+        self.clients = [self._clients(plan) for plan in self.plans]
+        self.processes = [*self.nodes.by_name.values(), self.archiver, self.balancer, *self.clients]
 
-    def _node(self, host: Host) -> Supervised:
-        name, address, times = host.name, host.address, self._times
+    def _line_of(self, host: Host) -> list[str]:
+        """The node has seeds, and waits for `assent cluster init`."""
+        name, address, times = host.name, host.address, self.times
         # Log and history reach their bounds early in the campaign, so that all later growth is a fault.
         flags = f"""--name {name} --keys cluster.key --seeds {",".join(NODES)}
             --client tcp://{address}:{CLIENT_PORT} --watch tcp://{address}:{WATCH_PORT}
@@ -80,53 +76,34 @@ class Deployment:
             --snapshot-interval-entries {times.count(6000, least=500)}
             --trailing-entries {times.count(1200, least=100)}
             --history-revisions {times.count(14_000, least=1500)}"""
-        command = ["env", f"{CLOCK}={name}.clock", *ASSENT, "node", *flags.split()]
-        return Supervised(host, [*command, "--data-dir", str(host.directory / "data")], Path(f"{name}.log"))
+        data = "--data-dir", str(host.directory / "data")
+        return ["env", f"{CLOCK}={name}.clock", *ASSENT, "node", *flags.split(), *data]
 
     def _archiver(self) -> Supervised:
-        every, kept = (round(self._times.seconds(minutes, least=5)) for minutes in (3, 6))
-        give_up = round(self._times.seconds(10, least=30))
+        every, kept = (round(self.times.seconds(minutes, least=5)) for minutes in (3, 6))
+        give_up = round(self.times.seconds(10, least=30))
         flags = f"""--continuous --every {every}s --keep-changes {kept}s --keep 2
             --keep-daily 0 --keep-weekly 0 --give-up-after {give_up}s {" ".join(ENCRYPTED)}"""
         command = [*ASSENT, "--keys", "backup.key", "snapshot", "schedule", str(self.archive), *flags.split()]
-        return Supervised(self.hosts["backup"], command, Path("archiver.log"))
+        return self.program("backup", "archiver", *command)
 
     def _clients(self, plan: Plan) -> Supervised:
         write_whole(Path(f"{plan.name}.plan"), asdict(plan))
         command = [*PYTHON, "tests.lab.campaigns.endurance.clients", f"{plan.name}.plan"]
         if plan.is_far:
             command = ["env", f"ASSENT_ENDPOINTS=tcp://{plan.addresses[0]}:{CLIENT_PORT}", *command]
-        return Supervised(self.hosts["far" if plan.is_far else "apps"], command, Path(f"{plan.name}.log"))
-
-    def _data_of(self, node: str) -> Path:
-        host = self.hosts[node]
-        return host.outside(host.directory / "data")
-
-    def lose_disk(self, node: str) -> None:
-        shutil.rmtree(self._data_of(node))
-        self.lost_disks[node] += 1
+        return self.program("far" if plan.is_far else "apps", plan.name, *command)
 
     def set_clock(self, node: str, wrong_seconds: float) -> None:
         write_whole(Path(f"{node}.clock"), {"seconds": wrong_seconds})
 
     def measure(self) -> Iterator[tuple[str, int, dict[str, int]]]:
         """Yields the name, life and amounts of each process, of the children of nodes, and of each disk."""
-        for name, supervised in self.processes.items():
-            if supervised.process is None:
-                continue
-            with suppress(psutil.Error):  # it has just ended
-                parent = psutil.Process(supervised.process.pid)
-                for each in (parent, *parent.children()):
-                    role = [word for word in each.cmdline() if word in ("etcd", "http")]
-                    amounts = {
-                        "memory": each.memory_info().rss,
-                        "descriptors": each.num_fds(),
-                        "threads": each.num_threads(),
-                    }
-                    yield " ".join([name, *role]), each.pid, amounts
+        for each in self.processes:
+            yield from each.measure(each.log.stem)
         for name in NODES:
-            yield name, self.lost_disks[name], {"disk": disk_bytes(self._data_of(name))}
-        yield "archiver", 0, {"disk": disk_bytes(self.hosts["backup"].outside(self.archive))}
+            yield name, self.lost_disks[name], {"disk": disk_bytes(self.data_of(name))}
+        yield "archiver", 0, {"disk": disk_bytes(self.lab.hosts["backup"].outside(self.archive))}
         yield "temporary files", 0, {"disk": disk_bytes(Path(os.environ["TMPDIR"]))}
 
 

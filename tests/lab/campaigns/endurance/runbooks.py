@@ -19,14 +19,18 @@ from tests.lab.processes import ETCD_PORT
 from tests.lab.world import NODES
 
 
+def _logged(campaign: Campaign, node: str, event: str) -> int:
+    return campaign.nodes.by_name[node].log.read_text(errors="replace").count(event)
+
+
 def key_rotation(campaign: Campaign, random: Random) -> None:
     def changes(name: str) -> int:
-        return campaign.deployment.nodes[name].log.read_text(errors="replace").count("keys_changed")
+        return _logged(campaign, name, "keys_changed")
 
     # `doctor` has to warn of a rotation until its last step.
     for truth in (Truth(wrong=("keys",)), Truth(wrong=("keys",)), WELL):
         before = {name: changes(name) for name in NODES}
-        campaign.assent("keys", "rotate", *KEY_FILES, keys="")
+        campaign.assent("keys", "rotate", *KEY_FILES)
         campaign.wait(
             lambda before=before: [
                 f"{name} has its old keys" for name in NODES if changes(name) == before[name]
@@ -39,45 +43,39 @@ def key_rotation(campaign: Campaign, random: Random) -> None:
 def node_down(campaign: Campaign, random: Random) -> None:
     name = random.choice(NODES)
     campaign.say(f"  {name} is killed, and {campaign.leader()} was the leader")
-    until = campaign.calls.now + campaign.times.seconds(10)
-    campaign.deployment.nodes[name].kill()
+    until = campaign.clock.now + campaign.times.seconds(10)
+    campaign.nodes.by_name[name].kill()
     truth = Truth(wrong=("endpoints", "quorum", "alarm"))
     campaign.see_doctor_say(truth)
-    campaign.hold(until - campaign.calls.now, truth)
-    campaign.deployment.nodes[name].start()
+    campaign.hold(until - campaign.clock.now, truth)
+    campaign.nodes.by_name[name].start()
 
 
 def rolling_restart(campaign: Campaign, random: Random) -> None:
     for name in random.sample(NODES, len(NODES)):
-        node = campaign.deployment.nodes[name]
-        process, node.process = node.process, None  # so its end is no complaint
-        assert process is not None
-        process.terminate()
-        campaign.wait(lambda process=process: process.poll() is None and "a node has not ended after SIGTERM")
-        if process.returncode:
-            campaign.complain([f"{name} ended with {process.returncode} after SIGTERM"])
+        node = campaign.nodes.by_name[name]
+        if code := campaign.terminate(node):
+            campaign.complain([f"{name} ended with {code} after SIGTERM"])
         node.start()
         campaign.see_doctor_say(WELL)
 
 
 def lost_disk(campaign: Campaign, random: Random) -> None:
     """The cluster rebuilds a node by itself, but only once in a day."""
-    deployment, name = campaign.deployment, random.choice(NODES)
+    name = random.choice(NODES)
 
     def rebuilds() -> int:
-        return sum(
-            node.log.read_text(errors="replace").count("rebuild_done") for node in deployment.nodes.values()
-        )
+        return sum(_logged(campaign, node, "rebuild_done") for node in NODES)
 
-    before, is_first = rebuilds(), not deployment.lost_disks[name]
+    before, is_first = rebuilds(), not campaign.lost_disks[name]
     campaign.say(
         f"  {name} loses its data, " + ("and nobody helps" if is_first else "not for the first time")
     )
-    deployment.nodes[name].kill()
-    deployment.lose_disk(name)
-    deployment.nodes[name].start()
+    campaign.lose_disk(name)
+    campaign.lost_disks[name] += 1
+    campaign.nodes.by_name[name].start()
     if is_first:
-        campaign.wait(lambda: rebuilds() == before and f"the leader has not rebuilt {name}")
+        campaign.until(lambda: rebuilds() > before, f"the leader to rebuild {name}")
         return
     truth = Truth(wrong=("members", "quorum"), doubtful=("alarm", "lag", "endpoints"))
     campaign.see_doctor_say(truth)
@@ -88,17 +86,17 @@ def lost_disk(campaign: Campaign, random: Random) -> None:
 def wrong_clock(campaign: Campaign, random: Random) -> None:
     name, seconds = campaign.leader(), random.choice((-86_400, -3600, 3600, 86_400))
     campaign.say(f"  the clock of the leader {name} steps by {seconds:+} s")
-    campaign.deployment.set_clock(name, seconds)
+    campaign.set_clock(name, seconds)
     truth = Truth(wrong=("clocks",), doubtful=("alarm",))
     campaign.see_doctor_say(truth)
     campaign.hold(campaign.times.seconds(3), truth)
-    campaign.deployment.set_clock(name, 0)
+    campaign.set_clock(name, 0)
 
 
 def full_archive_disk(campaign: Campaign, random: Random) -> None:
     """The disk stays full until the archiver has given up, and its supervisor has started it again."""
-    host, times = campaign.deployment.hosts["backup"], campaign.times
-    archive, links = host.outside(campaign.deployment.archive), host.outside(host.directory / "links")
+    host, times = campaign.lab.hosts["backup"], campaign.times
+    archive, links = host.outside(campaign.archive), host.outside(host.directory / "links")
     links.mkdir()
 
     def fill() -> None:
@@ -113,14 +111,14 @@ def full_archive_disk(campaign: Campaign, random: Random) -> None:
     campaign.is_archive_full = True
     for _ in range(3):  # a file may have been on its way
         fill()
-        campaign.pause(1)
+        campaign.pass_time(1)
     campaign.see_doctor_say(truth)
 
     def lacking() -> str:
         campaign.hold(times.seconds(0.25, least=3), truth)
         return "the archiver has not given up" * (campaign.counts["ends of the archiver"] == ends)
 
-    campaign.wait(lacking, more_seconds=times.seconds(10))
+    campaign.wait(lacking, seconds=campaign.patience_seconds + times.seconds(10))
     campaign.hold(times.seconds(0.5, least=8), truth)
     host.free_disk()
     shutil.rmtree(links)
@@ -133,15 +131,15 @@ def renewed_certificate(campaign: Campaign, random: Random) -> None:
         old = []
         for name in NODES:
             for port in (ETCD_PORT, HTTP_PORT):
-                place = f"{campaign.deployment.hosts[name].address}:{port}"
+                place = f"{campaign.lab.hosts[name].address}:{port}"
                 own = ["-cert", f"{USER}.pem", "-key", f"{USER}-key.pem"]
-                shown = campaign.run(["openssl", "s_client", "-connect", place, *own]).output
+                shown = campaign.run("desk", "openssl", "s_client", "-connect", place, *own).output
                 if Path(f"{name}.pem").read_text() not in shown:
                     old.append(f"{place} does not show the new certificate")
         return old
 
     for name in NODES:
-        issue_certificate(name, campaign.deployment.hosts[name].address)
+        issue_certificate(name, campaign.lab.hosts[name].address)
     campaign.wait(lacking, pause_seconds=2)
 
 

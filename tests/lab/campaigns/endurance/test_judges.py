@@ -1,5 +1,6 @@
 """Each fact that a campaign judges is broken once, and its judge has to complain."""
 
+from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from random import Random
@@ -18,28 +19,38 @@ from tests.lab.campaigns.endurance.journal import (
 )
 from tests.lab.campaigns.endurance.judges import (
     GRACE_SECONDS,
-    MIB,
+    TOLERATED,
     Calls,
     Doctor,
-    Growth,
     Jobs,
     Truth,
-    differences,
     untruths,
+    wrongly_restored,
 )
 from tests.lab.campaigns.endurance.program import SHRINKING
 from tests.lab.campaigns.endurance.runbooks import RUNBOOKS, in_random_order
 from tests.lab.campaigns.endurance.times import CALL_SECONDS
+from tests.lab.clock import Clock
+from tests.lab.growth import MIB, Growth
 
 GET = Record("c", BEGUN, "get")
 
 
-def passing(calls: Calls, seconds: float) -> list[str]:
+class TimedCalls(Calls):
+    def __init__(self) -> None:
+        super().__init__(Clock())
+
+    def look(self, records: list[Record], seconds: float) -> Iterator[str]:
+        self._clock.advance(seconds)
+        return super().look(records)
+
+
+def passing(calls: TimedCalls, seconds: float) -> list[str]:
     return [complaint for _ in range(round(4 * seconds)) for complaint in calls.look([], 0.25)]
 
 
 def test_a_call_that_outlasts_its_deadline_is_named_once() -> None:
-    calls = Calls()
+    calls = TimedCalls()
     assert not list(calls.look([GET, Record("other", BEGUN, "put"), Record("other", SUCCEEDED)], 0.25))
     assert not passing(calls, CALL_SECONDS + GRACE_SECONDS)
     [complaint] = passing(calls, 100)
@@ -47,11 +58,13 @@ def test_a_call_that_outlasts_its_deadline_is_named_once() -> None:
 
 
 def test_a_call_that_fails_is_named() -> None:
-    assert list(Calls().look([GET, Record("c", FAILED, "NoLeader")], 0.25)) == ["c: get failed with NoLeader"]
+    assert list(TimedCalls().look([GET, Record("c", FAILED, "NoLeader")], 0.25)) == [
+        "c: get failed with NoLeader"
+    ]
 
 
 def test_a_machine_that_stands_still_excuses_only_the_calls_of_that_time() -> None:
-    calls = Calls()
+    calls = TimedCalls()
     assert not [*calls.look([GET], 0.25), *calls.look([], 1000), *calls.look([Record("c", FAILED)], 0.25)]
     assert calls.excused == 1
     assert list(calls.look([GET, Record("c", FAILED)], 0.25))
@@ -94,16 +107,16 @@ def test_doctor_may_tell_of_a_passing_election_but_not_stay_wrong() -> None:
 
 def test_an_archive_has_to_restore_each_key_as_it_is() -> None:
     one, other = {"key": "a", "value": "1", "version": 1}, {"key": "b", "value": "2", "version": 1}
-    assert not list(differences([one, other], [one, other]))
+    assert not list(wrongly_restored([one, other], [one, other]))
     for restored in ([one], [one, other | {"version": 2}], [one, other, other | {"key": "c"}]):
-        assert list(differences([one, other], restored))
-    assert list(differences([], []))
+        assert list(wrongly_restored([one, other], restored))
+    assert list(wrongly_restored([], []))
 
 
 def grown(what: str, amounts: list[int]) -> list[str]:
-    growth = Growth()
+    growth = Growth(**TOLERATED)
     for amount in amounts:
-        growth.add("n1", 1, **{what: amount})
+        growth.add("n1", 1, {what: amount})
     assert list(growth.table())
     return list(growth.complaints())
 

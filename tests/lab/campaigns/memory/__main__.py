@@ -5,17 +5,18 @@ to come back than its peers needed to serve. No acknowledged write may be lost.
 
 What the peers needed counts as at least 128 MiB, and includes what they have kept from catching up earlier.
 
-After a node has needed too much, the campaign goes on with its other checks, and fails at the end.
+After a complaint, the campaign goes on with its other checks, and fails at the end.
 """
 
 import sys
 from pathlib import Path
 
 from kvstore.client import Client
-from tests.harness.process_cluster import ROOT
-from tests.lab.campaigns.memory.nodes import LimitedCluster
 from tests.lab.campaigns.memory.story import Story
+from tests.lab.campaigns.memory.world import LimitedWorld
 from tests.lab.command import Command
+from tests.lab.hosts import ROOT
+from tests.lab.world import open_lab
 
 
 def main():
@@ -26,15 +27,14 @@ def main():
     options = parser.parse_args()
 
     def play(seed, directory):
-        with (
-            LimitedCluster(directory, options.limit_mib, program=options.program) as cluster,
-            Client(cluster.endpoints, timeout_seconds=60) as client,
-        ):
-            story = Story(cluster, client, seed, options.rest)
-            print(f"  {story.load}", flush=True)
-            cluster.settle()
-            story.play()
-        return [f"over a quarter more memory: {step}" for step in story.excesses]
+        with open_lab(directory, isolated=False) as lab:  # the disk of an isolated host lies in memory
+            world = LimitedWorld(lab, directory, options.limit_mib, options.program.absolute())
+            world.begin()
+            world.settle()
+            with Client(world.endpoints, timeout_seconds=60) as client:
+                story = Story(world, client, seed, options.rest)
+                print(f"  {story.load}", flush=True)
+                return list(story.play())
 
     return parser.play_seeds(play, options.seed, options.minutes)
 

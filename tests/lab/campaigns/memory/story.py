@@ -6,6 +6,9 @@ from typing import NamedTuple
 
 from kvstore.client import Operation
 from kvstore.errors import SpaceExceeded
+from tests.lab.judge import differences
+from tests.lab.processes import Supervised
+from tests.lab.world import NODES
 
 SMALL_NODE_MIB = 128  # a segment of the log, or the appends under way, take 32 MiB however small a store is
 PAGE_BYTES = 32 << 10  # even a node without memory sends an answer of this size
@@ -27,16 +30,16 @@ class Workload(NamedTuple):
 
 
 class Story:
-    def __init__(self, cluster, client, seed, rest):
+    def __init__(self, world, client, seed, rest):
         """After each write, the story pauses for `rest` times as long as that took."""
-        self.cluster, self.client, self.rest = cluster, client, rest
+        self.world, self.client, self.rest = world, client, rest
         self.rng = random.Random(seed)
         self.load = Workload.draw(self.rng)
         self.sets = {}  # by path: how many keys were acknowledged, and their value
         self.number = self.lease = self.writes = self.served_mib = 0
-        self.excesses = []  # steps that took too much memory; the search for lost writes goes on
 
     def play(self):
+        """Yields complaints."""
         for path in "/kept", "/witness":
             self.client.history.keep(path, 3600)
         first = self.client.put("/witness", "first").revision
@@ -44,8 +47,8 @@ class Story:
         steps = [self.pause, self.kill, self.rebuild, *[self.fill] * self.load.fills]
         for step in [*self.rng.sample(steps, len(steps)), self.restart_all]:
             step()
-            self.cluster.settle()
-            self.check(step.__name__)
+            self.world.settle()
+            yield from (f"{step.__name__}: {each}" for each in self.check(step.__name__))
         assert self.client.history.as_of(first, "/witness").get("/witness").value == b"first"
 
     # -- writes ----------------------------------------------------------------------------------------
@@ -87,61 +90,60 @@ class Story:
                 client.revoke_lease(old_lease) if old_lease else client.delete_tree(old_path)
 
     def empty(self, top):
-        self.cluster.follow_runbook(self.client, top)
+        self.world.follow_runbook(self.client, top)
         self.sets = {path: each for path, each in self.sets.items() if not path.startswith(top)}
 
     # -- steps -----------------------------------------------------------------------------------------
 
     def pause(self):
-        name = self.rng.choice(self.cluster.names)
-        self._work_without(name, self.cluster.pause, self.cluster.resume)
+        self._work_without(Supervised.pause)
 
     def kill(self):
-        name = self.rng.choice(self.cluster.names)
-        self._work_without(name, self.cluster.kill, self.cluster.start)
+        self._work_without(Supervised.kill)
 
     def rebuild(self):
-        name = self.rng.choice(self.cluster.names)
-        self._work_without(name, self.cluster.wipe, self.cluster.start)
+        self._work_without(lambda node: self.world.lose_disk(node.name))
 
-    def _work_without(self, name, leave, come_back):
-        leave(name)
+    def _work_without(self, leave):
+        """The node comes back when the world settles."""
+        name = self.rng.choice(NODES)
+        leave(self.world.nodes.by_name[name])
         self.work()
-        self._note_peaks(set(self.cluster.names) - {name})
-        come_back(name)
+        self._note_peaks(set(NODES) - {name})
 
     def restart_all(self):
-        self._note_peaks(self.cluster.names)
-        for name in self.cluster.names:
-            self.rng.choice([self.cluster.kill, self.cluster.terminate])(name)
-        for name in self.cluster.names:
-            self.cluster.start(name)
+        self._note_peaks(NODES)
+        for node in self.world.nodes.by_name.values():
+            self.rng.choice([Supervised.kill, self.world.terminate])(node)
 
     def fill(self):
         assert not self.put_set("/full", 10**8, min(100, 500_000 // self.load.value_bytes))
         if self.rng.random() < 0.5:
             self.restart_all()
-            self.cluster.settle()
+            self.world.settle()
         self.empty("/full")
-        self._note_peaks(self.cluster.names)
+        self._note_peaks(NODES)
 
     # -- checks ----------------------------------------------------------------------------------------
 
     def _note_peaks(self, names):
-        self.served_mib = max(self.served_mib, *map(self.cluster.peak_mib, names))
+        self.served_mib = max(self.served_mib, *map(self.world.peak_mib, names))
 
     def check(self, step):
-        peak_mib = max(map(self.cluster.peak_mib, self.cluster.names))
+        peak_mib = max(map(self.world.peak_mib, NODES))
         print(f"  {step}: {self.writes} puts, served in {self.served_mib} MiB, peak {peak_mib}", flush=True)
         if peak_mib > 1.25 * max(self.served_mib, SMALL_NODE_MIB):
-            self.excesses.append(step)
+            yield "over a quarter more memory"
         for path, (count, value) in self.sets.items():
             page = max(1, PAGE_BYTES // (len(value) + 64))
             for start in range(0, count, page):
                 items = self.client.range(f"{path}/{start:012}", f"{path}/{start + page:012}").items
-                assert [each.value for each in items] == [value] * min(page, count - start), (path, start)
+                written = {f"{path}/{number:012}": value for number in range(start, min(start + page, count))}
+                stored = {each.key.decode(): each.value for each in items}
+                if wrong := differences({"what was acknowledged": written, "the store": stored}):
+                    yield from wrong
+                    break
         tops = "/sets/", "/kept/sets/", "/full/"
         found = sum(self.client.prefix(top, count_only=True).count for top in tops)
-        assert found == sum(count for count, _ in self.sets.values()), "deleted keys are back"
-        for name in self.cluster.names:
-            assert "event=divergence" not in self.cluster.log(name).read_text(), name
+        if found != (wanted := sum(count for count, _ in self.sets.values())):
+            yield f"the store has {found} keys, and {wanted} were acknowledged and not deleted"

@@ -12,8 +12,10 @@ from collections import Counter, defaultdict
 from functools import partial
 
 from kvstore.client import Client
+from tests.lab.campaigns.schedules import judge
 from tests.lab.campaigns.schedules.worker import JOBS
 from tests.lab.command import Command
+from tests.lab.notes import of_kind, read_notes
 from tests.lab.world import PYTHON, World, open_lab
 
 APPS = "apps"
@@ -25,8 +27,7 @@ class Campaign(World):
 
     def __init__(self, lab, directory, seed):
         super().__init__(lab, directory, flags=())
-        self.file, self.chance = directory / "runs.txt", random.Random(seed)
-        self.file.touch()
+        self.chance = random.Random(seed)
         self.claims = defaultdict(dict)  # by job and lease: (due second, attempt)
         self.states = {}
         self.faults = Counter()
@@ -40,14 +41,14 @@ class Campaign(World):
                 for run in state["running"]:
                     self.claims[name][run["lease"]] = run["due_ms"] // 1000, run["attempt"]
 
-    def lines(self):
-        return [line.split() for line in self.file.read_text().splitlines()]
+    def notes(self):
+        return read_notes(self.directory / "workers.log", APPS)
 
     def harm(self):
         """One fault. It mostly hits the worker that began a run last."""
         fault = self.chance.choice(["killed workers", "paused workers"] * 2 + ["killed leaders"])
         self.faults[fault] += 1
-        busy = [int(line[6]) for line in self.lines()[-3:] if line[0] == "begin"]
+        busy = [each["process"] for each in of_kind("begin", self.notes()[-3:])]
         numbers = [number for number, worker in enumerate(self.workers) if worker.process.pid in busy]
         number = self.chance.choice(numbers or range(5))
         worker = self.workers[number]
@@ -63,9 +64,9 @@ class Campaign(World):
             time.sleep(self.chance.uniform(0.5, 6))
             worker.resume()
 
-    def run(self, seconds):
+    def strike(self, seconds):
         """Returns the last due second that is judged."""
-        words = *PYTHON, "tests.lab.campaigns.schedules.worker", self.endpoints, self.file
+        words = *PYTHON, "tests.lab.campaigns.schedules.worker", self.endpoints
         self.workers = [self.start(APPS, "workers", *words, error) for error in CLOCK_ERRORS]
         until = time.time() + seconds
         while time.time() < until:
@@ -84,28 +85,10 @@ class Campaign(World):
 
     def judge(self, name, last):
         """Prints the figures of a job, and returns what is wrong."""
-        claims = [claim for claim in self.claims[name].values() if claim[0] <= last]
-        lines = [line for line in self.lines() if line[1] == f"/jobs/{name}" and int(line[2]) <= last]
-        begun = sorted((line for line in lines if line[0] == "begin"), key=lambda line: int(line[4]))
-        runs = [(int(line[2]), int(line[3])) for line in begun]
-        ended = {int(line[2]) for line in lines if line[0] == "end"}
-        wanted, claimed = set(range(claims[0][0], last + 1)), {due for due, _ in claims}
-        delays = sorted(float(line[7]) - int(line[2]) for line in begun)
-        print(
-            f"{name}: {len(wanted)} due times, {len(claimed)} claimed, {len(ended)} run to their end, "
-            f"{len(claims) - len(claimed)} repeated; {sum(line[5] != '0' for line in begun)} runs with a "
-            f"wrong clock; delay from {delays[0]:.3f} s, median {delays[len(delays) // 2]:.3f} s"
-        )
-        problems = {
-            "a due time was claimed twice": len(set(claims)) != len(claims),
-            "a run began twice, or without a claim": len(set(runs)) != len(runs) or set(runs) - set(claims),
-            "tokens do not follow the order of the runs": runs != sorted(runs),
-            "a run began before its time": delays[0] < -0.002,  # the resolution of times
-            "a due time was left out": name != "latest" and claimed != wanted,
-            "a due time was not run to its end": name == "at-least-once" and ended != wanted,
-            "a run was repeated": name != "at-least-once" and len(claims) != len(claimed),
-        }
-        return [f"{name}: {problem}" for problem, is_found in problems.items() if is_found]
+        claims = {lease: claim for lease, claim in self.claims[name].items() if claim[0] <= last}
+        notes = [each for each in self.notes() if each["job"] == f"/jobs/{name}" and each["due"] <= last]
+        print(f"{name}: {judge.figures(claims, notes)}")
+        return [f"{name}: {each}" for each in judge.complaints(name, claims, notes, last)]
 
 
 def play(seed, directory, seconds):
@@ -116,7 +99,7 @@ def play(seed, directory, seconds):
             Client(campaign.endpoints.split(",")) as client,
             client.watch("/jobs/", prefix=True, deletes=False, on_batch=campaign.on_batch),
         ):
-            last = campaign.run(seconds)
+            last = campaign.strike(seconds)
         print(", ".join(f"{count} {fault}" for fault, count in sorted(campaign.faults.items())))
         problems = [problem for name in JOBS for problem in campaign.judge(name, last)]
         return problems + campaign.complaints_of_processes()

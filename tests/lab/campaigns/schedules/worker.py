@@ -1,6 +1,6 @@
 """A worker of the campaign `schedules`.
 
-python -m tests.lab.campaigns.schedules.worker ENDPOINTS FILE CLOCK_ERROR_SECONDS
+python -m tests.lab.campaigns.schedules.worker ENDPOINTS CLOCK_ERROR_SECONDS
 """
 
 import os
@@ -9,6 +9,7 @@ import time
 
 from kvstore.client import Client
 from kvstore.recipes import Schedule
+from tests.lab.notes import note
 
 JOBS = {
     "at-least-once": {"missed": "all", "died": "retry"},
@@ -17,16 +18,16 @@ JOBS = {
 }
 
 
-def main(endpoints, file, error):
+def main(endpoints, error):
     true_time = time.time
     time.time = lambda: true_time() + float(error)
-    lines = os.open(file, os.O_WRONLY | os.O_APPEND)
 
     def job(run):
-        line = f"{run.name} {run.due.timestamp():.0f} {run.attempt} {run.token} {error} {os.getpid()}"
-        os.write(lines, f"begin {line} {true_time()}\n".encode())
+        fields = {"job": run.name, "due": round(run.due.timestamp()), "attempt": run.attempt}
+        fields |= {"token": run.token, "error": float(error), "process": os.getpid()}
+        note("begin", time=true_time(), **fields)
         time.sleep(0.3)  # so that faults hit runs
-        os.write(lines, f"end {line} {true_time()}\n".encode())
+        note("end", **fields)
 
     client = Client(endpoints.split(","))
     schedules = [Schedule(client, name, 1, ttl_seconds=3, **rules) for name, rules in JOBS.items()]

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from tests.lab.judge import Once
 from tests.lab.records import Round
 
 CROWD, SETTLED = "crowd", "settled"  # programs of many clients
@@ -62,11 +63,11 @@ def lost_holds(facts: Facts) -> Complaints:
 
 def repeated_jobs(facts: Facts) -> Complaints:
     """No worker dies or gives a job back, so each job is taken once."""
-    jobs = [hold for hold in facts.round.holds if hold.kind == "job"]
-    takers = Counter(hold.name for hold in jobs)
-    for hold in jobs:
-        if takers[hold.name] > 1:
-            yield program_of(hold.client), f"shared the job {hold.name.decode()} with another worker"
+    once = Once()
+    for hold in facts.round.holds:
+        if hold.kind == "job":
+            for complaint in once.look([(f"the job {hold.name.decode()}", hold.client)]):
+                yield program_of(hold.client), complaint
 
 
 def late_events(facts: Facts) -> Complaints:

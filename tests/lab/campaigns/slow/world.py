@@ -240,8 +240,7 @@ class Scenario(World):
 
     @contextmanager
     def _slowed(self, name: str) -> Iterator[None]:
-        kind, size, host = self._trial.kind, self._trial.size, self.lab.hosts[name]
-        disk = host.outside(host.directory / "slow")
+        kind, size = self._trial.kind, self._trial.size
         with ExitStack() as stack:
             if kind == "delay":
                 for relay in self._relays[name]:
@@ -252,10 +251,9 @@ class Scenario(World):
                     self.lab.switch.change(*link, Settings(delay_seconds=size / 2))
                     stack.callback(self.lab.switch.change, *link)
             elif kind in ("sync", "read"):
-                write_whole(
-                    disk, {"seconds": size} if kind == "sync" else {"read_bytes_per_second": size * 2**20}
-                )
-                stack.callback(disk.unlink)
+                slowness = {"seconds": size} if kind == "sync" else {"read_bytes_per_second": size * 2**20}
+                self.slow_disk(name, **slowness)
+                stack.callback(self.slow_disk, name)
             else:
                 stack.enter_context(quota.limited(self._pid(name), size))
             yield
