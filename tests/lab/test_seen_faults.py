@@ -27,6 +27,7 @@ SLOW_SECONDS: Final = 0.05
 BEHIND_ENTRIES: Final = 100
 LOST_SHARE: Final = 0.01  # of the packets that a node sends; the page emphasises more
 LOAD = """
+import sys
 from kvstore.client import AssentError, Client
 with Client(sys.argv[1], timeout_seconds=1) as client:
     while True:
