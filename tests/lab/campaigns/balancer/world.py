@@ -126,17 +126,14 @@ class Scenario(World):
         elif "cut-off" in fault:
             self.cut_from_nodes(victim)
         elif "removed" in fault:
-            words = "member", "remove", victim, "--endpoints", self.endpoints
-            removal = self.start(WITNESS, f"{fault}/removal", *ASSENT, *words)
-            assert removal.process.wait(self.patience_seconds) == 0, removal.log_tail()
+            self.output_of(WITNESS, *ASSENT, "member", "remove", victim, "--endpoints", self.endpoints)
         elif fault == "balancer-restarted":
             balancer.process.kill()
             balancer.start()
         elif fault == "rolling-restart":
             for each in self.nodes.by_name.values():
-                each.process.terminate()
-                assert each.process.wait(self.patience_seconds) == 0, each.log_tail()
-                each.restart()
+                assert self.terminate(each) == 0, each.log_tail()
+                each.start()
                 self._wait_for_nodes()
         return began
 
