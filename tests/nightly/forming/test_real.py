@@ -7,9 +7,9 @@ import sys
 from kvstore.client import Client
 from tests.harness.process_cluster import ROOT, ProcessCluster
 from tests.lab.hosts import Lab, warn_if_missing
+from tests.lab.seeded_world import SeededWorld
 from tests.promises.golden.releases import unpack_program
 from tests.simulator.forming import stories
-from tests.simulator.forming.real import RealWorld
 
 WAIT_SECONDS = 90.0
 
@@ -67,7 +67,7 @@ def test_nodes_with_the_line_of_the_manual_find_each_other_at_new_addresses(tmp_
     with Lab(tmp_path / "probe", ["n1"]) as lab:
         warn_if_missing(lab.reason)
     if lab.is_isolated:
-        with RealWorld(3, tmp_path) as world:
+        with SeededWorld(3, tmp_path) as world:
             stories.all_addresses_change(world)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.simulator.forming.simulated import SimulatedWorld
 from tests.simulator.forming.stories import STORIES
-lazy from tests.simulator.forming.real import RealWorld
+lazy from tests.lab.seeded_world import SeededWorld
 
 
 def main() -> int:
@@ -42,7 +42,7 @@ def _passes(name: str, seed: int, *, is_real: bool) -> bool:
         if directory is None:
             STORIES[name](SimulatedWorld(seed))
             return True
-        with RealWorld(seed, directory) as world:
+        with SeededWorld(seed, directory) as world:
             STORIES[name](world)
     except Exception:
         print(f"{name} --first {seed}: {traceback.format_exc(-4)}{directory or ''}", flush=True)

@@ -15,7 +15,7 @@ from pathlib import Path
 from signal import SIGKILL
 
 from tests.lab.judge import Statuses
-from tests.simulator.forming.real import RealWorld
+from tests.lab.seeded_world import SeededWorld
 from tests.simulator.forming.world import NAMES, Seen
 from tests.simulator.tracing import Violation
 
@@ -29,7 +29,7 @@ def storage_id_in(directory: Path) -> str:
     return ""
 
 
-class JudgedWorld(RealWorld):
+class JudgedWorld(SeededWorld):
     def __init__(self, seed: int, directory: Path) -> None:
         super().__init__(seed, directory)
         self.leader = NODES[0]  # the last one that has said so

@@ -28,7 +28,7 @@ FURTHER_HOSTS = ("h1", "h2", "h3")
 STEP_SECONDS = 0.4
 
 
-class RealWorld(World):
+class SeededWorld(World):
     def __init__(self, seed: int, directory: Path) -> None:
         super().__init__(seed)
         self._directory = directory
@@ -43,14 +43,14 @@ class RealWorld(World):
         self._archiver: subprocess.Popen | None = None
         self._is_writing = True
 
-    def __enter__(self) -> RealWorld:
+    def __enter__(self) -> SeededWorld:
         subprocess.run([*ASSENT, "keys", "new"], cwd=self._directory, check=True, capture_output=True)
         (self._directory / "archive").mkdir()
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(str(self._directory / "visitor"))
             listener.listen()
             listener.settimeout(PATIENCE_SECONDS)
-            self._at_client(*PYTHON, "tests.simulator.forming.visitor", str(self._directory / "visitor"))
+            self._at_client(*PYTHON, "tests.lab.visitor", str(self._directory / "visitor"))
             self._connection, _ = listener.accept()
         self._lines = self._connection.makefile("rw")
         return self
