@@ -1,17 +1,19 @@
-"""The stories' world in the lab: real, encrypted nodes on hosts of their own, which a name server knows.
+"""Lets the stories of founding, and the campaign `chaos`, play in the lab's World.
 
-Each node runs the line of the manual, and so has its host's name and the usual ports.
+Its nodes are encrypted, come and go, and are known to a name server. Each runs the line of the manual, and so
+has its host's name and the usual ports.
 """
 
 import json
 import re
 import socket
-import subprocess
 import time
 from itertools import count, permutations
 from pathlib import Path
 
+from tests.lab import world
 from tests.lab.hosts import FOUNDS_UNASKED, Host, Lab
+from tests.lab.processes import Supervised
 from tests.lab.world import ASSENT, PYTHON
 from tests.simulator.forming.world import (
     NAMES,
@@ -34,23 +36,26 @@ class SeededWorld(World):
         self._directory = directory
         self._lab = Lab(directory / "lab", [*NAMES, *FURTHER_HOSTS, "c1"], isolated=True)
         self._hosts: dict[str, Host] = {name: self._lab.hosts[name] for name in NAMES}
-        self._running: dict[str, subprocess.Popen] = {}
+        self._world = world.World(self._lab, directory, size=0, has_keys=True)
+        self._world.patience_seconds = PATIENCE_SECONDS
+        endpoints = ",".join(f"tcp://{name}.internal:7001" for name in THREE)
+        self._world.environment.append(f"ASSENT_ENDPOINTS={endpoints}")
+        self._running = self._world.nodes.by_name
         self._settings: dict[str, dict] = {}
         self._hidden: set[str] = set()
         self._numbers = count(1)
         self._acknowledged: list[str] = []
         self._revision = 0
-        self._archiver: subprocess.Popen | None = None
+        self._archiver: Supervised | None = None
         self._is_writing = True
 
     def __enter__(self) -> SeededWorld:
-        subprocess.run([*ASSENT, "keys", "new"], cwd=self._directory, check=True, capture_output=True)
         (self._directory / "archive").mkdir()
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(str(self._directory / "visitor"))
             listener.listen()
             listener.settimeout(PATIENCE_SECONDS)
-            self._at_client(*PYTHON, "tests.lab.visitor", str(self._directory / "visitor"))
+            self._world.start("c1", "visitor", *PYTHON, "tests.lab.visitor", self._directory / "visitor")
             self._connection, _ = listener.accept()
         self._lines = self._connection.makefile("rw")
         return self
@@ -75,13 +80,12 @@ class SeededWorld(World):
         flags = {f"--{each.replace('_', '-')}": value for each, value in settings.items() if value}
         words = [flag if value is True else f"{flag}={value}" for flag, value in flags.items()]
         command = [*(FOUNDS_UNASKED if self.founds_unasked else ()), *ASSENT, "node", *words]
-        self._running[name] = self._hosts[name].start(command, self._directory / f"{name}.log")
+        self._running[name] = node = Supervised(self._hosts[name], command, self._directory / f"{name}.log")
+        node.start()
         self._tell_names()
 
     def kill(self, name: str) -> None:
-        process = self._running.pop(name)
-        process.kill()
-        process.wait()
+        self._running.pop(name).kill()
         self._tell_names()
 
     def swap_volume(self, name: str, volume: object = None) -> object:
@@ -128,7 +132,9 @@ class SeededWorld(World):
         self._command("--endpoints", f"tcp://{name}.internal:7001", "cluster", "init")
 
     def try_init(self, name: str) -> None:
-        self._output("--endpoints", f"tcp://{self._hosts[name].address}:7001", "cluster", "init")
+        self._world.run(
+            "c1", *ASSENT, f"--endpoints=tcp://{self._hosts[name].address}:7001", "cluster", "init"
+        )
 
     def want_voters(self, count: int) -> None:
         self._command("--timeout", "30", "cluster", "voters", str(count))
@@ -138,8 +144,8 @@ class SeededWorld(World):
         archive, self._is_writing = str(self._directory / "archive"), False
         seconds = 0.0
         while self._archived_revision(archive) < self._revision:
-            if self._archiver is None or self._archiver.poll() is not None:
-                self._archiver = self._at_client(*ASSENT, "snapshot", "schedule", archive, "--continuous")
+            if self._archiver is None or self._archiver.exit_code() is not None:
+                self._archiver = self._begin_command("snapshot", "schedule", archive, "--continuous")
             if (seconds := seconds + 2) > PATIENCE_SECONDS:
                 raise Violation(f"the archive never got revision {self._revision}")
             self.wait(2)
@@ -147,15 +153,14 @@ class SeededWorld(World):
         self._is_writing = True
 
     def _archived_revision(self, archive: str) -> int:
-        listed = self._output("-w", "json", "snapshot", "list", archive)
+        listed = self._world.run("c1", *ASSENT, "-w", "json", "snapshot", "list", archive).output
         found = re.search(r'"newest_revision": ?(\d+)', listed)
         return int(found[1]) if found else 0
 
     def step(self) -> float:
         began = time.monotonic()
-        for name, process in self._running.items():
-            if process.poll() is not None:
-                raise Violation(f"{name} has ended with code {process.returncode}")
+        if complaints := self._world.complaints_of_processes():
+            raise Violation(complaints[0])
         self._write_once()
         time.sleep(max(0.0, began + STEP_SECONDS - time.monotonic()))
         return time.monotonic() - began
@@ -192,18 +197,8 @@ class SeededWorld(World):
         print(json.dumps(words), file=self._lines, flush=True)
         return json.loads(self._lines.readline())
 
-    def _at_client(self, *words: str, log: str = "client.log") -> subprocess.Popen:
-        environment = {
-            "ASSENT_KEYS": str(self._directory / "root.key"),
-            "ASSENT_ENDPOINTS": ",".join(f"tcp://{name}.internal:7001" for name in THREE),
-        }
-        return self._lab.hosts["c1"].start(words, self._directory / log, environment=environment)
-
-    def _output(self, *words: str) -> str:
-        log = f"command-{next(self._numbers)}.log"
-        self._at_client(*ASSENT, *words, log=log).wait(PATIENCE_SECONDS)
-        return (self._directory / log).read_text()
+    def _begin_command(self, *words: str) -> Supervised:
+        return self._world.start("c1", "client", *ASSENT, *words)
 
     def _command(self, *words: str) -> None:
-        code = self._at_client(*ASSENT, *words).wait(PATIENCE_SECONDS)
-        assert code == 0, (self._directory / "client.log").read_text()
+        self._world.output_of("c1", *ASSENT, *words)

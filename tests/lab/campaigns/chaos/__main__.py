@@ -18,7 +18,6 @@ from signal import SIGCONT, SIGKILL, SIGSTOP
 from kvstore.protocol.remedies import REMEDIES
 from tests.lab.campaigns.chaos.world import NODES, JudgedWorld
 from tests.lab.command import Command
-from tests.lab.world import ASSENT
 from tests.simulator.forming.world import PATIENCE_SECONDS, SPARE_AFTER_SECONDS
 from tests.simulator.tracing import Violation
 
@@ -69,13 +68,13 @@ class Campaign(JudgedWorld):
 
     def operate(self, *words: str) -> None:
         """The command may fail, because the cluster is in trouble."""
-        self._at_client(*ASSENT, "--timeout", "10", *words)
+        self._begin_command("--timeout", "10", *words)
 
     def strike(self, name: str, event: str) -> None:
         """Runs in the thread that reads the logs, and so only sends a signal."""
         if self._strikes and event in EVENTS and self._blows.random() < 0.4:
             victim, signal = self._blows.choice([name, self.leader]), self._blows.choice([SIGKILL, SIGSTOP])
-            if process := self._running.get(victim):
+            if (node := self._running.get(victim)) and (process := node.process):
                 process.send_signal(signal)
                 self.later(f"pause {victim}", self._blows.uniform(1, 8), lambda: process.send_signal(SIGCONT))
                 self.tell("blow", f"{signal.name} for {victim}, at {event} on {name}")
@@ -201,7 +200,7 @@ class ListedCampaign(Campaign):
     def ended(self) -> list[str]:
         names = super().ended()
         for name in names:
-            if (code := self._running[name].returncode) in EXITS_OF_BAD_DATA:
+            if (code := self._running[name].exit_code()) in EXITS_OF_BAD_DATA:
                 self.tell("answer to an exit", f"an empty directory for {name}, after code {code}")
                 self.swap_volume(name)
         return names

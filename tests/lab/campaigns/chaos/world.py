@@ -80,10 +80,10 @@ class JudgedWorld(SeededWorld):
 
     def ended(self) -> list[str]:
         """The nodes that a blow has killed, or that had a reason to end."""
-        codes = {name: process.poll() for name, process in self._running.items()}
+        codes = {name: node.exit_code() for name, node in self._running.items()}
         for name, code in codes.items():
             if code not in (None, -SIGKILL) and not self.is_excused(name, code):
-                raise Violation(f"{name} has ended with code {code}")
+                raise Violation(self._running[name].last_words())
         return [name for name, code in codes.items() if code]
 
     def judge(self) -> None:
