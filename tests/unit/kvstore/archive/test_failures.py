@@ -27,6 +27,7 @@ from kvstore.protocol.archives import ExpectedArchive
 from kvstore.protocol.history import time_body
 from tests.harness.bodies import set_time_body
 from tests.harness.old_commands import version_bodies
+from tests.harness.waiting import wait_for
 from tests.unit.kvstore.archive.world import BEGAN_MS, HOUR, MemoryStorage, World
 
 YEAR_MS = 365 * 24 * HOUR * 1000
@@ -383,6 +384,23 @@ def test_an_archiver_that_saves_nothing_of_use_ends(running, prefix):
     running.confirm = lambda *_: running.work() if prefix == "changes-" else None
     with pytest.raises(NothingSaved):
         running.service.run(0.2)
+
+
+def test_an_archiver_that_ends_does_not_say_that_it_keeps_trying(running):
+    """The disk fills during a base backup. The end interrupts that backup's wait for its log."""
+    save_snapshot, is_full = running.save_snapshot, threading.Event()
+
+    def fill_the_disk(file, timeout_seconds):
+        running.storage.prefix, running.storage.harm = "changes-", refuse
+        running.work()
+        is_full.set()
+        return save_snapshot(file, 1)
+
+    running.save_snapshot = fill_the_disk
+    with pytest.raises(NothingSaved):
+        running.service.run(0.01, lambda: wait_for(lambda: is_full.is_set() and running.warnings))
+    assert running.service.has_ended(60)
+    assert running.warnings == ["no room. The command keeps trying"]
 
 
 def test_a_base_waits_for_its_log_and_not_for_the_next_round(running):
