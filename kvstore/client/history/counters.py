@@ -70,12 +70,20 @@ def _is_lower(one: KeyValue, other: KeyValue) -> bool:
     return bool(are_numbers) and int(one.value) < int(other.value)
 
 
-def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) -> Steps[list[KeyChange]]:
+def with_last_numbers_steps(
+    keys: Keys, changes: list[KeyChange], last: Last, *, is_of_backup: bool
+) -> Steps[list[KeyChange]]:
     """Lets each deleted counter return with the number that it had in the end."""
+    returning = (each.after for each in changes if each.after and not each.before and each.key in last)
+    gone = {each.key: each for each in returning if _NUMBER.fullmatch(each.value)}
+    versions = [*gone.values()]
+    if gone and is_of_backup:  # whose versions may have left the history, and their stamps with them
+        with suppress(Compacted):
+            later = yield from records_steps(keys, min(last[key][0] for key in gone) - 1)
+            versions += (each for each in later if each.key in gone)
     by_deletion: dict[int, set[bytes]] = {}
-    for counter in (yield from sums_steps(each.after for each in changes if not each.before)):
-        if counter.key in last:
-            by_deletion.setdefault(last[counter.key][0], set()).add(counter.key)
+    for counter in (yield from sums_steps(versions)):
+        by_deletion.setdefault(last[counter.key][0], set()).add(counter.key)
     final: list[KeyValue] = []
     for revision, deleted in by_deletion.items():
         with suppress(Compacted):

@@ -49,6 +49,16 @@ def test_a_deleted_counter_returns_with_its_last_number(client, invoices, others
         assert {each.value() for each in counters} == {3} and client.get("/shop/workers").value == b"1"
 
 
+def test_a_deleted_counter_returns_from_an_old_backup_with_its_last_number(client, invoices, good):
+    records = [*client.history.as_of(good).walk("/shop")]
+    client.compact(client.put("/other", "").revision)
+    client.delete("/shop/workers")
+    invoices.add()
+    client.delete("/shop/invoices")
+    client.history.apply(client.history.plan_restore("/shop", records))
+    assert (invoices.value(), client.get("/shop/workers").value) == (4, b"1")
+
+
 def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good):
     mistake = client.delete_tree("/shop").revision
     invoices.add()
