@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Any, Final
 
 from kvstore.client import (
@@ -21,6 +21,7 @@ from kvstore.client import (
     RangeResult,
     TxnResult,
 )
+from kvstore.client.history.job_keys import names_claim
 from kvstore.client.history.methods import History
 from kvstore.client.history.reach import why_too_large
 from kvstore.client.history.spans import Match
@@ -205,7 +206,8 @@ def _described(plan: Plan) -> Found:
 def _older(plan: Plan) -> Found:
     """Names the keys that are left out for their lease. The user may write their older values by hand."""
     leased = (each.key for each in plan.skipped if each.reason == LEASED and plan.source)
-    return {"revision": plan.source, "keys": [*map(text_of, islice(leased, OLDER_KEYS))]}
+    offered = islice(filterfalse(names_claim, leased), OLDER_KEYS)
+    return {"revision": plan.source, "keys": [*map(text_of, offered)]}
 
 
 def _skipped(skipped: list[Skipped]) -> Found:

@@ -7,7 +7,7 @@ import pytest
 from kvstore.client import DeadlineExceeded, Operation
 from kvstore.client.history import undo
 from kvstore.http.ui import access, plans
-from kvstore.recipes import Jobs, Schedule
+from kvstore.recipes import Jobs, Queue, Schedule
 from tests.system.kvstore.http.conftest import World
 from tests.system.kvstore.http.served_site import Browser, Site
 
@@ -50,6 +50,15 @@ def test_all_bytes_survive(world: World, ann: Browser) -> None:
     for form in ({"value": text}, {"base64": b64encode(value).decode()}):
         revision = ann.ok("keys/put", {"key": "/app/\udcff", "revision": revision, **form})["revision"]
         assert (world.root.get(key).value, world.root.get(key).mod_revision) == (value, revision)
+
+
+def test_an_undo_offers_the_older_value_of_a_result_and_not_of_a_claim(world: World, ann: Browser) -> None:
+    queue = Queue(world.root, "/app/films")
+    queue.put("intro")
+    world.root.put("/app/result", "50 %", ttl_seconds=600)
+    queue.take().done(Operation.put("/app/result", "ready", ttl_seconds=600))
+    plan = ann.ok("plan", {"action": "undo", "revision": world.root.get("/app/result").mod_revision})
+    assert plan["older"]["keys"] == ["/app/result"]
 
 
 def test_keys_of_leases_and_locks_are_protected(world: World, ann: Browser) -> None:
