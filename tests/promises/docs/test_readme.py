@@ -1,6 +1,7 @@
 """The README's tour and examples against three real nodes, and the links of all pages."""
 
 import re
+import signal
 import subprocess
 import sys
 import threading
@@ -11,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client
+from kvstore.recipes import Queue
 from kvstore.testing.ports import free_ports
 from tests.harness.process_cluster import ProcessCluster
+from tests.harness.waiting import wait_for
 from tests.promises.docs.markdown import PAGES, ROOT, anchors, blocks
 from tests.promises.docs.tour import (
     COMMAND_SECONDS,
@@ -55,6 +58,23 @@ def test_the_client_example_runs(cluster: ProcessCluster) -> None:
         timeout=COMMAND_SECONDS,
     )
     assert (done.stdout, done.stderr) == ("b'60'\n", "")
+
+
+@pytest.mark.posix
+def test_the_worker_does_its_job_and_ends_at_ctrl_c(cluster: ProcessCluster) -> None:
+    [example] = [text for text in python_blocks() if ".work(" in text]
+    command = [sys.executable, "-u", "-c", example]
+    with (
+        Client(cluster.endpoints) as client,
+        subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment(cluster)) as worker,
+    ):
+        try:
+            assert worker.stdout.readline() == "b'ada@example.com'\n"
+            wait_for(lambda: not Queue(client, "/app/mails").length())
+            worker.send_signal(signal.SIGINT)
+            assert worker.wait(COMMAND_SECONDS) == -signal.SIGINT
+        finally:
+            worker.kill()
 
 
 def test_the_first_steps_also_work_a_second_time(cluster: ProcessCluster) -> None:
