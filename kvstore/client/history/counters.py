@@ -10,17 +10,17 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.client.history.list_items import is_repair
-from kvstore.client.history.log import log_steps
+from kvstore.client.history.log import LastChange, log_steps
 from kvstore.client.history.past import records_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history.stamps import stamps_steps
-from kvstore.client.history_results import KeyChange, Stamp
+from kvstore.client.history_results import KeyChange
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import Compacted
 from kvstore.protocol.recipes import MAX_DIGITS
 
-type Last = Mapping[bytes, tuple[int, Stamp | None]]  # the revision and stamp of each key's last change
+type Last = Mapping[bytes, LastChange]
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % MAX_DIGITS)
 _RECENT_CHANGES: Final = 8  # room for a few mistakes, and their repairs
@@ -28,9 +28,12 @@ _RECENT_CHANGES: Final = 8  # room for a few mistakes, and their repairs
 
 def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
     """Returns those of these versions that an addition has made."""
-    numbers = [each for each in records if each and _NUMBER.fullmatch(each.value)]
-    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in numbers])
-    return {each for each, stamp in zip(numbers, stamps, strict=True) if stamp and stamp.is_addition}
+    return _added_steps([each for each in records if each and _NUMBER.fullmatch(each.value)])
+
+
+def _added_steps(versions: list[KeyValue]) -> Steps[set[KeyValue]]:
+    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in versions])
+    return {each for each, stamp in zip(versions, stamps, strict=True) if stamp and stamp.is_addition}
 
 
 def restored_sums_steps(records: Iterable[KeyValue]) -> Steps[set[bytes]]:
@@ -51,7 +54,7 @@ def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
     for key, now, then, *_ in changes:
         if now is None:
             continue
-        stamp = last[key][1]
+        stamp = last[key].stamp
         if stamp and stamp.is_addition:
             # One that has begun anew after a mistaken delete needs its higher number back.
             if not (then and now.create_revision != then.create_revision and _is_lower(now, then)):
@@ -70,26 +73,22 @@ def _is_lower(one: KeyValue, other: KeyValue) -> bool:
     return bool(are_numbers) and int(one.value) < int(other.value)
 
 
-def with_last_numbers_steps(
-    keys: Keys, changes: list[KeyChange], last: Last, *, is_of_backup: bool
-) -> Steps[list[KeyChange]]:
-    """Lets each deleted counter return with the number that it had in the end."""
+def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) -> Steps[list[KeyChange]]:
+    """Lets each deleted counter return with the number that it had in the end.
+
+    Only its last version tells a counter: the planned one may be a seed, or older than all stamps.
+    """
     returning = (each.after for each in changes if each.after and not each.before and each.key in last)
-    gone = {each.key: each for each in returning if _NUMBER.fullmatch(each.value)}
-    versions = [*gone.values()]
-    if gone and is_of_backup:  # whose versions may have left the history, and their stamps with them
-        with suppress(Compacted):
-            later = yield from records_steps(keys, min(last[key][0] for key in gone) - 1)
-            versions += (each for each in later if each.key in gone)
+    ends = [end for each in returning if _NUMBER.fullmatch(each.value) and (end := last[each.key].replaced)]
     by_deletion: dict[int, set[bytes]] = {}
-    for counter in (yield from sums_steps(versions)):
-        by_deletion.setdefault(last[counter.key][0], set()).add(counter.key)
+    for counter in (yield from _added_steps(ends)):
+        by_deletion.setdefault(last[counter.key].revision, set()).add(counter.key)
     final: list[KeyValue] = []
     for revision, deleted in by_deletion.items():
         with suppress(Compacted):
             span = keys if len(deleted) > 1 else Keys(min(deleted), "key")
             final += [each for each in (yield from records_steps(span, revision - 1)) if each.key in deleted]
-    numbers = {each.key: each for each in (yield from sums_steps(final))}
+    numbers = {each.key: each for each in final if _NUMBER.fullmatch(each.value)}  # it may be purged
     return [_with_number(each, numbers.get(each.key)) for each in changes]
 
 

@@ -23,6 +23,7 @@ from kvstore.client.history_results import (
     fields,
 )
 from kvstore.client.ops.paths import AmbiguousPath
+from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import DoubtfulTime, PermissionDenied
 from kvstore.protocol import history
@@ -37,6 +38,12 @@ class Revision(NamedTuple):
     more: bool
     rows: list[tuple[int, KeyChange]]
     stamp: Stamp | None
+
+
+class LastChange(NamedTuple):
+    revision: int
+    stamp: Stamp | None
+    replaced: KeyValue | None = None  # the version before it, without its value, if the log has told that
 
 
 def _decode_page(result: list[Any]) -> Page:
@@ -149,16 +156,16 @@ def revision_rows_steps(revision: int) -> Steps[Revision]:
             return page._replace(rows=rows)
 
 
-def latest_steps(changes: list[KeyChange], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:
+def latest_steps(changes: list[KeyChange], oldest: int) -> Steps[dict[bytes, LastChange]]:
     """Finds the last change of each key: in its record, or in the log from `oldest` on if it has none."""
     versions = [(each.key, each.before.mod_revision) for each in changes if each.before is not None]
     stamps = yield from stamps_steps(versions)
     last = yield from last_changes_steps([each.key for each in changes if each.before is None], oldest)
-    return last | {key: (revision, stamp) for (key, revision), stamp in zip(versions, stamps, strict=True)}
+    return last | {key: LastChange(at, stamp) for (key, at), stamp in zip(versions, stamps, strict=True)}
 
 
-def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:
-    """Returns the revision and the stamp of each key's last change from `oldest` on, where one is known.
+def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, LastChange]]:
+    """Returns each key's last change from `oldest` on, where one is known.
 
     Many keys are sought in the log of their range, for as long as that is cheaper than asking for each.
     """
@@ -170,8 +177,8 @@ def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tupl
     return (yield from _last_in_range_steps(keys, oldest))
 
 
-def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tuple[int, Stamp | None]]]:
-    found: dict[bytes, tuple[int, Stamp | None]] = {}
+def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, LastChange]]:
+    found: dict[bytes, LastChange] = {}
     missing = set(keys)
 
     def look(key: bytes, end: bytes, cursor: tuple[int, bytes], limit: int) -> Steps[Page]:
@@ -183,7 +190,7 @@ def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, tu
         for revision, change in page.rows:
             if change.key in missing:
                 missing.remove(change.key)
-                found[change.key] = revision, page.stamps.get(revision)
+                found[change.key] = LastChange(revision, page.stamps.get(revision), change.before)
         return page
 
     cursor: tuple[int, bytes] | None = (0, b"")

@@ -59,6 +59,17 @@ def test_a_deleted_counter_returns_from_an_old_backup_with_its_last_number(clien
     assert (invoices.value(), client.get("/shop/workers").value) == (4, b"1")
 
 
+def test_a_deleted_counter_returns_to_its_seed_with_its_last_number(client, invoices):
+    client.put("/shop/workers", "1")
+    seeded = client.put("/shop/invoices", "1000").revision
+    client.put("/shop/workers", "2")
+    client.delete("/shop/workers")
+    invoices.add(5)
+    client.delete("/shop/invoices")
+    client.history.revert("/shop", seeded)
+    assert (invoices.value(), client.get("/shop/workers").value) == (1005, b"1")
+
+
 def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good):
     mistake = client.delete_tree("/shop").revision
     invoices.add()
