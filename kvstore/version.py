@@ -3,4 +3,4 @@
 from typing import Final
 
 # Asking the package's metadata instead would load 1.4 MiB of modules into every node.
-VERSION: Final = "3.0.0.dev0"
+VERSION: Final = "3.0.0"
