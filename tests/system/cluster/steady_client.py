@@ -1,6 +1,6 @@
 """A client of any release: it writes, reads, watches, and holds a lease and locks, until it is told to end.
 
-    PYTHONPATH=DIRECTORY python steady_client.py ENDPOINTS KEY_FILE NAME OTHER
+    PYTHONPATH=DIRECTORY python steady_client.py ENDPOINTS KEY_FILE NAME OTHER PAUSE_SECONDS
 
 DIRECTORY has the packages of the release. The program uses only what the docs of release 0.2.0 describe.
 It runs together with a client that has the name OTHER, until the key /over exists. Then it prints in JSON
@@ -10,6 +10,7 @@ what it wrote and what its watch saw, each as [revision, key, value]. A failed c
 import json
 import sys
 import threading
+import time
 
 from kvstore.client import Client, Compare, Operation
 
@@ -43,7 +44,7 @@ class Writer:
                 self.wrote.append((done.revision, key, value))
                 return
 
-    def write(self) -> None:
+    def write(self, pause_seconds: float) -> None:
         """Two clients add to the same numbers. The second one is put without a compare, under a lock."""
         turn = 0
         while self.client.get("/over") is None:
@@ -53,6 +54,7 @@ class Writer:
             self.compare_and_set("/load/compared")
             with self.client.lock("/locks/shared", ttl_seconds=TTL_SECONDS):
                 self.put("/load/locked", self.number("/load/locked") + 1)
+            time.sleep(pause_seconds)
         self.put(self.own, "over")
 
 
@@ -68,7 +70,7 @@ def watch(client: Client, ends: set[bytes], saw: list[tuple[int, str, str]]) -> 
                 return
 
 
-def main(endpoints: str, key_file: str, name: str, other: str) -> None:
+def main(endpoints: str, key_file: str, name: str, other: str, pause_seconds: str) -> None:
     saw: list[tuple[int, str, str]] = []
     with Client(endpoints, keys=key_file, timeout_seconds=TIMEOUT_SECONDS) as client:
         writer = Writer(client, name)
@@ -80,7 +82,7 @@ def main(endpoints: str, key_file: str, name: str, other: str) -> None:
             client.lock(f"/locks/{name}", ttl_seconds=TTL_SECONDS) as lock,
         ):
             created = client.put(f"/alive/{name}", "", lease=lease).revision
-            writer.write()
+            writer.write(float(pause_seconds))
             alive = client.get(f"/alive/{name}")
             assert alive and alive.create_revision == created and not lease.lost.is_set(), "the lease ended"
             assert client.txn().when(lock.is_held()).commit().succeeded, "the lock was lost"

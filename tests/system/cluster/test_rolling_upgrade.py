@@ -101,9 +101,9 @@ def add_user(program: Path, cluster: MixedCluster, name: str, *paths: str) -> Pa
     return cluster.directory / f"{name}.key"
 
 
-def start_client(program: Path, endpoints: str, key_file: Path, *names: str) -> subprocess.Popen[str]:
+def start_client(program: Path, endpoints: str, key_file: Path, *words: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-P", steady_client.__file__, endpoints, str(key_file), *names],
+        [sys.executable, "-P", steady_client.__file__, endpoints, str(key_file), *words],
         env={**os.environ, "PYTHONPATH": str(program)},
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -131,8 +131,10 @@ def finish(process: subprocess.Popen[str]) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.nightly(but_first=True)
+@pytest.mark.parametrize("pause_seconds", ["0.03", "0"])  # of the clients, between their turns
 def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_notice_nothing(
-    tmp_path: Path,
+    tmp_path: Path, pause_seconds: str
 ) -> None:
     """Two nodes are upgraded and taken back, and then all are upgraded, on the same data. Nodes of both
     versions lead and follow. The clients keep their leases, and a leader of each version ends others."""
@@ -147,7 +149,9 @@ def test_nodes_are_replaced_by_those_of_another_version_one_by_one_and_clients_n
         first = set_up_with_last_release(client, cluster, released)
         archiver = stack.enter_context(archiving(released, cluster))
         load = {
-            name: start_client(program, ",".join(cluster.endpoints), key_files[name], name, other)
+            name: start_client(
+                program, ",".join(cluster.endpoints), key_files[name], name, other, pause_seconds
+            )
             for program, name, other in ((released, *CLIENTS), (ROOT, *reversed(CLIENTS)))
         }
         for process in load.values():

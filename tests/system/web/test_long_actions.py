@@ -142,6 +142,7 @@ def test_a_refusal_by_the_action_itself_ends_the_doubt(site, ann):
     ann.errors.clear()
 
 
+@pytest.mark.nightly
 def test_a_large_plan_whose_dialog_is_closed_makes_way_for_the_next(world, person, monkeypatch):
     make_plan, held = plans._plan, []
 
