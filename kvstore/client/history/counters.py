@@ -56,12 +56,17 @@ def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
             continue
         stamp = last[key].stamp
         if stamp and stamp.is_addition:
-            # One that has begun anew after a mistaken delete needs its higher number back.
-            if not (then and now.create_revision != then.create_revision and _is_lower(now, then)):
+            if not (then and _is_behind(now, then)):
                 found.add(key)
         elif then and not _is_next(then, now) and _is_lower(then, now):
             doubtful.append(then)  # additions may have come before the last put
     return found | {each.key for each in (yield from sums_steps(doubtful))}
+
+
+def _is_behind(counter: KeyValue, planned: KeyValue) -> bool:
+    """Tells whether a counter needs its higher number back, because a delete or a restore has lost that."""
+    has_gone_on = counter.create_revision == planned.create_revision and counter.version > planned.version
+    return not has_gone_on and _is_lower(counter, planned)
 
 
 def _is_next(earlier: KeyValue, later: KeyValue) -> bool:
@@ -95,6 +100,4 @@ def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) ->
 def _with_number(change: KeyChange, final: KeyValue | None) -> KeyChange:
     if not (final and change.after):
         return change
-    is_same_counter = final.create_revision == change.after.create_revision
-    is_further = is_same_counter or _is_lower(change.after, final)
-    return change._replace(after=final) if is_further else change
+    return change if _is_behind(final, change.after) else change._replace(after=final)

@@ -70,6 +70,16 @@ def test_a_deleted_counter_returns_to_its_seed_with_its_last_number(client, invo
     assert (invoices.value(), client.get("/shop/workers").value) == (1005, b"1")
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_backup_that_is_ahead_of_a_restored_cluster_raises_a_counter(client, invoices, good, is_deleted):
+    now = client.get("/shop/invoices")
+    lost = now._replace(value=b"100", version=now.version + 97, mod_revision=now.mod_revision + 97)
+    if is_deleted:
+        client.delete("/shop/invoices")
+    client.history.apply(client.history.plan_restore("/shop", [lost]))
+    assert invoices.value() == 100
+
+
 def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good):
     mistake = client.delete_tree("/shop").revision
     invoices.add()
