@@ -10,11 +10,11 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.client.history.list_items import is_repair
-from kvstore.client.history.log import LastChange, log_steps
+from kvstore.client.history.log import LastChange, last_changes_steps, log_steps
 from kvstore.client.history.past import records_steps
 from kvstore.client.history.spans import Keys
 from kvstore.client.history.stamps import stamps_steps
-from kvstore.client.history_results import KeyChange
+from kvstore.client.history_results import KeyChange, change_of
 from kvstore.client.results import KeyValue
 from kvstore.client.steps import Steps
 from kvstore.errors import Compacted
@@ -28,12 +28,9 @@ _RECENT_CHANGES: Final = 8  # room for a few mistakes, and their repairs
 
 def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
     """Returns those of these versions that an addition has made."""
-    return _added_steps([each for each in records if each and _NUMBER.fullmatch(each.value)])
-
-
-def _added_steps(versions: list[KeyValue]) -> Steps[set[KeyValue]]:
-    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in versions])
-    return {each for each, stamp in zip(versions, stamps, strict=True) if stamp and stamp.is_addition}
+    numbers = [each for each in records if each and _NUMBER.fullmatch(each.value)]
+    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in numbers])
+    return {each for each, stamp in zip(numbers, stamps, strict=True) if stamp and stamp.is_addition}
 
 
 def restored_sums_steps(records: Iterable[KeyValue]) -> Steps[set[bytes]]:
@@ -60,7 +57,16 @@ def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
                 found.add(key)
         elif then and not _is_next(then, now) and _is_lower(then, now):
             doubtful.append(then)  # additions may have come before the last put
-    return found | {each.key for each in (yield from sums_steps(doubtful))}
+    found |= {each.key for each in (yield from sums_steps(doubtful))}
+    # A plan has written these last. Their planned version may be a seed, or older than all stamps.
+    repaired = [each for each in doubtful if (stamp := last[each.key].stamp) and is_repair(stamp)]
+    return found | (yield from _added_since_steps([each for each in repaired if each.key not in found]))
+
+
+def _added_since_steps(versions: list[KeyValue]) -> Steps[set[bytes]]:
+    since = {each.key: each.mod_revision for each in versions}
+    added = yield from last_changes_steps([*since], min(since.values(), default=0) + 1, only_additions=True)
+    return {key for key, each in added.items() if each.revision > since[key]}
 
 
 def _is_behind(counter: KeyValue, planned: KeyValue) -> bool:
@@ -81,23 +87,27 @@ def _is_lower(one: KeyValue, other: KeyValue) -> bool:
 def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) -> Steps[list[KeyChange]]:
     """Lets each deleted counter return with the number that it had in the end.
 
-    Only its last version tells a counter: the planned one may be a seed, or older than all stamps.
+    It gets the number that the plan would leave alone if the key were still there.
     """
-    returning = (each.after for each in changes if each.after and not each.before and each.key in last)
-    ends = [end for each in returning if _NUMBER.fullmatch(each.value) and (end := last[each.key].replaced)]
+    planned = {
+        each.key: each.after for each in changes if each.after and not each.before and each.key in last
+    }
+    ends = [
+        end for key, then in planned.items() if _NUMBER.fullmatch(then.value) and (end := last[key].replaced)
+    ]
+    stamps = yield from stamps_steps([(each.key, each.mod_revision) for each in ends])
+    written: dict[bytes, LastChange] = {}
     by_deletion: dict[int, set[bytes]] = {}
-    for counter in (yield from _added_steps(ends)):
-        by_deletion.setdefault(last[counter.key].revision, set()).add(counter.key)
+    for end, stamp in zip(ends, stamps, strict=True):
+        is_later = end.mod_revision != planned[end.key].mod_revision
+        if stamp and (stamp.is_addition or (is_later and is_repair(stamp))):
+            written[end.key] = LastChange(end.mod_revision, stamp)
+            by_deletion.setdefault(last[end.key].revision, set()).add(end.key)
     final: list[KeyValue] = []
     for revision, deleted in by_deletion.items():
         with suppress(Compacted):
             span = keys if len(deleted) > 1 else Keys(min(deleted), "key")
             final += [each for each in (yield from records_steps(span, revision - 1)) if each.key in deleted]
     numbers = {each.key: each for each in final if _NUMBER.fullmatch(each.value)}  # it may be purged
-    return [_with_number(each, numbers.get(each.key)) for each in changes]
-
-
-def _with_number(change: KeyChange, final: KeyValue | None) -> KeyChange:
-    if not (final and change.after):
-        return change
-    return change if _is_behind(final, change.after) else change._replace(after=final)
+    kept = yield from set_back_steps([change_of(key, numbers[key], planned[key]) for key in numbers], written)
+    return [each._replace(after=numbers[each.key]) if each.key in kept else each for each in changes]

@@ -164,7 +164,9 @@ def latest_steps(changes: list[KeyChange], oldest: int) -> Steps[dict[bytes, Las
     return last | {key: LastChange(at, stamp) for (key, at), stamp in zip(versions, stamps, strict=True)}
 
 
-def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, LastChange]]:
+def last_changes_steps(
+    keys: list[bytes], oldest: int, *, only_additions: bool = False
+) -> Steps[dict[bytes, LastChange]]:
     """Returns each key's last change from `oldest` on, where one is known.
 
     Many keys are sought in the log of their range, for as long as that is cheaper than asking for each.
@@ -172,12 +174,14 @@ def last_changes_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, Last
     first = min(keys, default=b"")
     if len(keys) > _KEYS_FOR_A_PAGE and max(keys).startswith(first + b"/"):
         # With the key of a path itself, the range would reach out of a kept path, and each page be slow.
-        below = yield from _last_in_range_steps([key for key in keys if key != first], oldest)
-        return below | (yield from _last_in_range_steps([first], oldest))
-    return (yield from _last_in_range_steps(keys, oldest))
+        below = yield from _last_in_range_steps([key for key in keys if key != first], oldest, only_additions)
+        return below | (yield from _last_in_range_steps([first], oldest, only_additions))
+    return (yield from _last_in_range_steps(keys, oldest, only_additions))
 
 
-def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, LastChange]]:
+def _last_in_range_steps(
+    keys: list[bytes], oldest: int, only_additions: bool
+) -> Steps[dict[bytes, LastChange]]:
     found: dict[bytes, LastChange] = {}
     missing = set(keys)
 
@@ -188,9 +192,10 @@ def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, La
         )
         page = yield from page_steps(body)
         for revision, change in page.rows:
-            if change.key in missing:
+            stamp = page.stamps.get(revision)
+            if change.key in missing and (not only_additions or (stamp and stamp.is_addition)):
                 missing.remove(change.key)
-                found[change.key] = LastChange(revision, page.stamps.get(revision), change.before)
+                found[change.key] = LastChange(revision, stamp, change.before)
         return page
 
     cursor: tuple[int, bytes] | None = (0, b"")
@@ -203,7 +208,7 @@ def _last_in_range_steps(keys: list[bytes], oldest: int) -> Steps[dict[bytes, La
     for key in sorted(missing) if cursor else ():
         cursor = (0, b"")
         while cursor is not None and key in missing:
-            cursor = (yield from look(key, b"", cursor, 1)).next
+            cursor = (yield from look(key, b"", cursor, 0 if only_additions else 1)).next
     return found
 
 

@@ -80,6 +80,28 @@ def test_a_backup_that_is_ahead_of_a_restored_cluster_raises_a_counter(client, i
     assert invoices.value() == 100
 
 
+@pytest.mark.parametrize("others", [0, 40])
+@pytest.mark.parametrize("is_deleted_again", [False, True])
+def test_a_counter_that_a_plan_brought_back_keeps_its_number(client, invoices, is_deleted_again, others):
+    settings = [f"/shop/workers/{number}" for number in range(1 + others)]
+    seeded = [client.put(key, "1000").revision for key in ("/shop/invoices", *settings)][-1]
+    invoices.add(5)
+    [client.put(key, "2000") for key in settings]
+    client.history.undo(client.delete_tree("/shop").revision)
+    if is_deleted_again:
+        client.delete_tree("/shop")
+    for _ in range(2):
+        client.history.revert("/shop", seeded)
+        assert invoices.value() == 1005 and {client.get(key).value for key in settings} == {b"1000"}
+
+
+def test_a_former_counter_that_a_plan_brought_back_is_a_plain_number(client, invoices, good):
+    plain = client.put("/shop/invoices", "10").revision
+    client.put("/shop/invoices", "20")
+    client.history.undo(client.delete_tree("/shop").revision)
+    assert not client.history.revert("/shop", plain).skipped and invoices.value() == 10
+
+
 def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good):
     mistake = client.delete_tree("/shop").revision
     invoices.add()
