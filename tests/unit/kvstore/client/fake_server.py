@@ -220,7 +220,8 @@ class FakeNode:
 
     def _answer(self, connection: bytes, request: protocol.Request, results: list[Any]) -> None:
         frame = protocol.encode_results(request.first_request_id, len(results), b"".join(results))
-        self.answered_bytes += len(frame)
+        if request.kind != protocol.STATUS:  # a client asks for it by the clock
+            self.answered_bytes += len(frame)
         self._send(connection, frame)
 
     def _refuse(self, connection: bytes, request: protocol.Request, code: int) -> None:
