@@ -31,6 +31,7 @@ WAIT_SECONDS = 60.0
 APPS = "apps"
 JOB = "/jobs/shop/each second"
 CUT = "beat cut off from the broker"
+LOST, FAILED, FOUND = "No broker", "Couldn't apply scheduled task", "The broker answers again"  # in the log
 
 
 class Way(Proxy):
@@ -80,13 +81,20 @@ class Shop(World):
         return (self.directory / "beat.log").read_text().count(text)
 
     def _cut_off(self, way: Way) -> None:
-        """The other beats send everything meanwhile, and this one notices both the loss and its end."""
-        losses, returns = self._said("No broker"), self._said("The broker answers again")
+        """The other beats send everything meanwhile, and this one notices both the loss and its end.
+
+        If the cut meets its send, it logs that failure instead. It then leaves all runs to the others, and so
+        does not ask the broker again.
+        """
+        losses, failures, returns = map(self._said, (LOST, FAILED, FOUND))
         way.cut()
         self.let_run(12)
-        self.until(lambda: self._said("No broker") > losses, "the beat to miss its broker")
+        self.until(
+            lambda: self._said(LOST) > losses or self._said(FAILED) > failures, "the beat to miss its broker"
+        )
         way.is_cut = False
-        self.until(lambda: self._said("The broker answers again") > returns, "the beat to find its broker")
+        if self._said(FAILED) == failures:
+            self.until(lambda: self._said(FOUND) > returns, "the beat to find its broker")
 
     def let_run(self, tasks: int) -> None:
         wanted = self.notes.llen("done") + tasks
