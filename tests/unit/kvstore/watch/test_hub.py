@@ -69,6 +69,11 @@ def test_all_events_of_one_revision_are_in_one_message() -> None:
     assert seen(frames, ALL) == [(1, 53, [*names, b"/other"])]
     assert seen(frames, stream_topic(b"/app/03", b"")) == [(1, 53, [b"/app/03"])]
     assert seen(frames, ONE) == []
+    # An earlier revision of the same turn leaves room for only some of the events.
+    hub.put(*names)
+    hub.store.put(b"/app/large", bytes(protocol.MAX_PUBLISHED_BYTES - 200), 0)
+    frames = hub.delete(names[0], names[-1])
+    assert [keys for _, _, keys in seen(frames, APP)] == [[b"/app/large"], names[:-1]]
 
 
 def test_a_put_and_a_delete_look_as_in_the_protocol() -> None:
