@@ -68,14 +68,17 @@ class Node:
         self.session = self.plain.ask("open_session")["session"]
 
     def ask(self, frame):
-        before = self._state()
+        before, expired = self._state(), self._machine.expired_leases
         self.plain.connection.send(frame)
         [answer] = self.plain.answers(parsing.MAX_WAIT_SECONDS + 1)
-        assert answer.get("error") != "bad_request" or self._state() == before, frame
+        if answer.get("error") == "bad_request" and self._machine.expired_leases == expired:
+            assert self._state() == before, frame
+        elif answer.get("error") == "bad_request":  # an expiry took its keys, such as a job's `once`
+            (_, old), (_, new) = before, self._state()
+            assert set(new) <= set(old) and all(lease for *_, lease in set(old) - set(new)), frame
         return answer
 
     def _state(self):
-        """Leaves out what time changes. No key of these tests is attached to a lease that expires."""
         return self._machine.revision, self._machine.store.range(b"\0", b"\0").records
 
 
