@@ -122,3 +122,17 @@ def test_a_follower_keeps_no_large_backlog_in_memory():
     core.snapshots.note_applier(is_behind=False)
     cluster.run(1.0)
     assert core.log.bodiless_index >= stored_index and cluster.status("n3")["revision"] == 21
+
+
+def test_a_backlog_does_not_grow_in_memory_while_the_applier_takes_nothing():
+    cluster = MemoryCluster(1, 3, priorities={"n3": 0}, most_memory_mib=256)
+    client = cluster.client(cluster.leader())
+    actor = cluster.systems["n3"]._by_name["replication"].actor
+    core, bodies = actor._core, actor._bodies
+    bodies._is_possible = True  # as with a log on a disk
+    core.snapshots.note_applier(is_behind=True)
+    for _ in range(30):
+        client.call(protocol.WRITE, [protocol.put_body(0, 0, 0, b"k", bytes(MIB))])
+        held = core.log.slice(core.log.first_index, core.last_index)
+        assert sum(len(body) for *_, body in held if isinstance(body, bytes)) < 11 * MIB
+    assert core.last_index > core.delivered_index + 28
