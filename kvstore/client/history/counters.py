@@ -24,6 +24,7 @@ type Last = Mapping[bytes, LastChange]
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % MAX_DIGITS)
 _RECENT_CHANGES: Final = 8  # room for a few mistakes, and their repairs
+_MOST_PATH_READS: Final = 16  # for large deletions; the keys of smaller ones are read one by one
 
 
 def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
@@ -47,7 +48,7 @@ def restored_sums_steps(records: Iterable[KeyValue]) -> Steps[set[bytes]]:
 
 def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
     """Returns the keys of the counters whose additions these planned changes would lose."""
-    found, doubtful = set(), []
+    found, doubtful, raised = set(), [], {}
     for key, now, then, *_ in changes:
         if now is None:
             continue
@@ -57,16 +58,31 @@ def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
                 found.add(key)
         elif then and not _is_next(then, now) and _is_lower(then, now):
             doubtful.append(then)  # additions may have come before the last put
+        elif then and stamp and is_repair(stamp) and _is_lower(now, then):
+            raised[then] = now
     found |= {each.key for each in (yield from sums_steps(doubtful))}
     # A plan has written these last. Their planned version may be a seed, or older than all stamps.
     repaired = [each for each in doubtful if (stamp := last[each.key].stamp) and is_repair(stamp)]
-    return found | (yield from _added_since_steps([each for each in repaired if each.key not in found]))
+    found |= {*(yield from _added_since_steps([each for each in repaired if each.key not in found]))}
+    return found | (yield from _counted_down_steps(raised))
 
 
-def _added_since_steps(versions: list[KeyValue]) -> Steps[set[bytes]]:
+def _counted_down_steps(present: Mapping[KeyValue, KeyValue]) -> Steps[set[bytes]]:
+    """Returns the keys whose present number comes from an addition after their planned version."""
+    found, added = set(), (yield from _added_since_steps([*present]))
+    for then, now in present.items():
+        if now.key in added:
+            with suppress(Compacted):
+                sums = yield from records_steps(Keys(now.key, "key"), added[now.key])
+                found |= {each.key for each in sums if each.value == now.value and not _is_behind(each, then)}
+    return found
+
+
+def _added_since_steps(versions: list[KeyValue]) -> Steps[dict[bytes, int]]:
+    """Returns the revision of each key's last addition, if that came after this version."""
     since = {each.key: each.mod_revision for each in versions}
     added = yield from last_changes_steps([*since], min(since.values(), default=0) + 1, only_additions=True)
-    return {key for key, each in added.items() if each.revision > since[key]}
+    return {key: each.revision for key, each in added.items() if each.revision > since[key]}
 
 
 def _is_behind(counter: KeyValue, planned: KeyValue) -> bool:
@@ -105,9 +121,11 @@ def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) ->
             by_deletion.setdefault(last[end.key].revision, set()).add(end.key)
     final: list[KeyValue] = []
     for revision, deleted in by_deletion.items():
+        is_large = len(deleted) > max(1, len(planned) // _MOST_PATH_READS)
         with suppress(Compacted):
-            span = keys if len(deleted) > 1 else Keys(min(deleted), "key")
-            final += [each for each in (yield from records_steps(span, revision - 1)) if each.key in deleted]
+            for span in [keys] if is_large else [Keys(key, "key") for key in deleted]:
+                records = yield from records_steps(span, revision - 1)
+                final += [each for each in records if each.key in deleted]
     numbers = {each.key: each for each in final if _NUMBER.fullmatch(each.value)}  # it may be purged
     kept = yield from set_back_steps([change_of(key, numbers[key], planned[key]) for key in numbers], written)
     return [each._replace(after=numbers[each.key]) if each.key in kept else each for each in changes]

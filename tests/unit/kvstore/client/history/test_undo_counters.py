@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvstore.client.ops.paging import Pager
 from kvstore.recipes import Counter
 
 
@@ -95,6 +96,37 @@ def test_a_counter_that_a_plan_brought_back_keeps_its_number(client, invoices, i
         assert invoices.value() == 1005 and {client.get(key).value for key in settings} == {b"1000"}
 
 
+@pytest.mark.parametrize("is_deleted_again", [False, True])
+def test_a_counter_that_counts_down_keeps_its_number_when_a_revert_is_repeated(client, is_deleted_again):
+    stock, seeded = Counter(client, "/shop/stock"), client.put("/shop/stock", "100").revision
+    stock.add(-5)
+    client.delete("/shop/stock")
+    for _ in range(2):
+        client.history.revert("/shop", seeded)
+        assert stock.value() == 95
+        if is_deleted_again:
+            client.delete("/shop/stock")
+
+
+def test_a_counter_that_a_plan_has_lowered_may_rise_again(client, invoices, good):
+    invoices.add()
+    client.history.revert("/shop", good, jobs=True)
+    assert not client.history.revert("/shop", good + 2).skipped and invoices.value() == 3
+
+
+def test_a_revert_of_many_deletions_does_not_read_the_path_for_each(client, monkeypatch):
+    records = [f"/shop/{number}" for number in range(20)]
+    good = [client.put(f"{record}/{name}", "1").revision for record in records for name in "ab"][-1]
+    for record in records:
+        client.delete_tree(record)
+    client.history.revert("/shop", good)
+    for record in records:
+        client.delete_tree(record)
+    read, took = [], Pager.took
+    monkeypatch.setattr(Pager, "took", lambda pager, page: (read.extend(page.items), took(pager, page))[1])
+    assert len(client.history.plan_revert("/shop", good).changes) == 40 and len(read) <= 3 * 40
+
+
 def test_a_former_counter_that_a_plan_brought_back_is_a_plain_number(client, invoices, good):
     plain = client.put("/shop/invoices", "10").revision
     client.put("/shop/invoices", "20")
@@ -102,9 +134,12 @@ def test_a_former_counter_that_a_plan_brought_back_is_a_plain_number(client, inv
     assert not client.history.revert("/shop", plain).skipped and invoices.value() == 10
 
 
-def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good):
+@pytest.mark.parametrize("is_written_by_plan", [False, True])
+def test_a_counter_that_began_anew_after_a_delete_is_repaired(client, invoices, good, is_written_by_plan):
     mistake = client.delete_tree("/shop").revision
     invoices.add()
+    if is_written_by_plan:
+        client.history.undo(client.delete_tree("/shop").revision)
     assert not client.history.revert("/shop", mistake - 1).skipped and invoices.value() == 3
 
 
