@@ -5,14 +5,16 @@ stamp of an addition says what it is.
 """
 
 import re
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from operator import itemgetter
 from typing import Final
 
 from kvstore.client.history.list_items import is_repair
 from kvstore.client.history.log import LastChange, last_changes_steps, log_steps
 from kvstore.client.history.past import records_steps
-from kvstore.client.history.spans import Keys
+from kvstore.client.history.spans import Keys, common_prefix
 from kvstore.client.history.stamps import stamps_steps
 from kvstore.client.history_results import KeyChange, change_of
 from kvstore.client.results import KeyValue
@@ -24,7 +26,7 @@ type Last = Mapping[bytes, LastChange]
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % MAX_DIGITS)
 _RECENT_CHANGES: Final = 8  # room for a few mistakes, and their repairs
-_MOST_PATH_READS: Final = 16  # for large deletions; the keys of smaller ones are read one by one
+_KEYS_FOR_A_REQUEST: Final = 64  # a request of its own is worth skipping this many keys
 
 
 def sums_steps(records: Iterable[KeyValue | None]) -> Steps[set[KeyValue]]:
@@ -48,7 +50,7 @@ def restored_sums_steps(records: Iterable[KeyValue]) -> Steps[set[bytes]]:
 
 def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
     """Returns the keys of the counters whose additions these planned changes would lose."""
-    found, doubtful, raised = set(), [], {}
+    found, doubtful = set(), []
     for key, now, then, *_ in changes:
         if now is None:
             continue
@@ -58,31 +60,16 @@ def set_back_steps(changes: list[KeyChange], last: Last) -> Steps[set[bytes]]:
                 found.add(key)
         elif then and not _is_next(then, now) and _is_lower(then, now):
             doubtful.append(then)  # additions may have come before the last put
-        elif then and stamp and is_repair(stamp) and _is_lower(now, then):
-            raised[then] = now
     found |= {each.key for each in (yield from sums_steps(doubtful))}
     # A plan has written these last. Their planned version may be a seed, or older than all stamps.
     repaired = [each for each in doubtful if (stamp := last[each.key].stamp) and is_repair(stamp)]
-    found |= {*(yield from _added_since_steps([each for each in repaired if each.key not in found]))}
-    return found | (yield from _counted_down_steps(raised))
+    return found | (yield from _added_since_steps([each for each in repaired if each.key not in found]))
 
 
-def _counted_down_steps(present: Mapping[KeyValue, KeyValue]) -> Steps[set[bytes]]:
-    """Returns the keys whose present number comes from an addition after their planned version."""
-    found, added = set(), (yield from _added_since_steps([*present]))
-    for then, now in present.items():
-        if now.key in added:
-            with suppress(Compacted):
-                sums = yield from records_steps(Keys(now.key, "key"), added[now.key])
-                found |= {each.key for each in sums if each.value == now.value and not _is_behind(each, then)}
-    return found
-
-
-def _added_since_steps(versions: list[KeyValue]) -> Steps[dict[bytes, int]]:
-    """Returns the revision of each key's last addition, if that came after this version."""
+def _added_since_steps(versions: list[KeyValue]) -> Steps[set[bytes]]:
     since = {each.key: each.mod_revision for each in versions}
     added = yield from last_changes_steps([*since], min(since.values(), default=0) + 1, only_additions=True)
-    return {key: each.revision for key, each in added.items() if each.revision > since[key]}
+    return {key for key, each in added.items() if each.revision > since[key]}
 
 
 def _is_behind(counter: KeyValue, planned: KeyValue) -> bool:
@@ -120,12 +107,31 @@ def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) ->
             written[end.key] = LastChange(end.mod_revision, stamp)
             by_deletion.setdefault(last[end.key].revision, set()).add(end.key)
     final: list[KeyValue] = []
+    ordered = sorted(planned)
     for revision, deleted in by_deletion.items():
-        is_large = len(deleted) > max(1, len(planned) // _MOST_PATH_READS)
         with suppress(Compacted):
-            for span in [keys] if is_large else [Keys(key, "key") for key in deleted]:
+            for span in _spans_of(deleted, keys, ordered):
                 records = yield from records_steps(span, revision - 1)
                 final += [each for each in records if each.key in deleted]
     numbers = {each.key: each for each in final if _NUMBER.fullmatch(each.value)}  # it may be purged
     kept = yield from set_back_steps([change_of(key, numbers[key], planned[key]) for key in numbers], written)
+    for key in [key for key in kept if _is_lower(numbers[key], planned[key])]:
+        if not (yield from _has_only_additions_steps(planned[key], numbers[key])):
+            kept.remove(key)  # it has not counted down, but was reset
     return [each._replace(after=numbers[each.key]) if each.key in kept else each for each in changes]
+
+
+def _spans_of(wanted: set[bytes], keys: Keys, ordered: list[bytes]) -> list[Keys]:
+    """Returns one span around the wanted keys, unless too many of the `ordered` ones lie in it."""
+    prefix = common_prefix(min(wanted), max(wanted))
+    cut = itemgetter(slice(len(prefix)))
+    count = bisect_right(ordered, prefix, key=cut) - bisect_left(ordered, prefix, key=cut)
+    if len(wanted) == 1 or count > _KEYS_FOR_A_REQUEST * len(wanted):
+        return [Keys(key, "key") for key in wanted]
+    return [Keys(prefix, "prefix") if len(prefix) > len(keys.name) else keys]
+
+
+def _has_only_additions_steps(earlier: KeyValue, later: KeyValue) -> Steps[bool]:
+    since, until = earlier.mod_revision + 1, later.mod_revision
+    log = yield from log_steps(Keys(later.key, "key"), since, until, "", 0, values=False)
+    return all(each.stamp and each.stamp.is_addition for each in log.entries)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvstore.client import Operation
 from kvstore.client.ops.paging import Pager
 from kvstore.recipes import Counter
 
@@ -96,16 +97,18 @@ def test_a_counter_that_a_plan_brought_back_keeps_its_number(client, invoices, i
         assert invoices.value() == 1005 and {client.get(key).value for key in settings} == {b"1000"}
 
 
-@pytest.mark.parametrize("is_deleted_again", [False, True])
-def test_a_counter_that_counts_down_keeps_its_number_when_a_revert_is_repeated(client, is_deleted_again):
-    stock, seeded = Counter(client, "/shop/stock"), client.put("/shop/stock", "100").revision
-    stock.add(-5)
-    client.delete("/shop/stock")
-    for _ in range(2):
-        client.history.revert("/shop", seeded)
-        assert stock.value() == 95
-        if is_deleted_again:
-            client.delete("/shop/stock")
+def test_a_deleted_counter_returns_with_a_lower_number_only_if_it_has_counted_down(client, invoices):
+    stock = Counter(client, "/shop/stock")
+    stock.add(100)
+    invoices.add(1000)
+    good = client.get("/shop/invoices").mod_revision
+    client.put("/shop/invoices", "0")
+    invoices.add()
+    stock.add(-2)
+    stock.add(-3)
+    client.delete_tree("/shop")
+    client.history.revert("/shop", good)
+    assert (invoices.value(), stock.value()) == (1000, 95)
 
 
 def test_a_counter_that_a_plan_has_lowered_may_rise_again(client, invoices, good):
@@ -114,17 +117,17 @@ def test_a_counter_that_a_plan_has_lowered_may_rise_again(client, invoices, good
     assert not client.history.revert("/shop", good + 2).skipped and invoices.value() == 3
 
 
-def test_a_revert_of_many_deletions_does_not_read_the_path_for_each(client, monkeypatch):
-    records = [f"/shop/{number}" for number in range(20)]
-    good = [client.put(f"{record}/{name}", "1").revision for record in records for name in "ab"][-1]
-    for record in records:
-        client.delete_tree(record)
-    client.history.revert("/shop", good)
-    for record in records:
-        client.delete_tree(record)
-    read, took = [], Pager.took
-    monkeypatch.setattr(Pager, "took", lambda pager, page: (read.extend(page.items), took(pager, page))[1])
-    assert len(client.history.plan_revert("/shop", good).changes) == 40 and len(read) <= 3 * 40
+@pytest.mark.parametrize(("is_scattered", "most_pages"), [(False, 80), (True, 150)])
+def test_a_revert_of_many_deletions_reads_each_key_once(client, monkeypatch, is_scattered, most_pages):
+    pairs = [[f"/shop/{b}/{a}" if is_scattered else f"/shop/{a}/{b}" for b in "ab"] for a in range(70)]
+    good = [client.put(key, "1").revision for pair in pairs for key in pair][-1]
+    client.history.undo(client.delete_tree("/shop").revision)
+    for pair in pairs:
+        client.txn().then(*map(Operation.delete, pair)).commit()
+    pages, took = [], Pager.took
+    monkeypatch.setattr(Pager, "took", lambda pager, page: (pages.append(page), took(pager, page))[1])
+    assert len(client.history.plan_revert("/shop", good).changes) == 140
+    assert len(pages) <= most_pages and sum(len(page.items) for page in pages) <= 3 * 140
 
 
 def test_a_former_counter_that_a_plan_brought_back_is_a_plain_number(client, invoices, good):
