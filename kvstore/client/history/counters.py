@@ -90,7 +90,8 @@ def _is_lower(one: KeyValue, other: KeyValue) -> bool:
 def with_last_numbers_steps(keys: Keys, changes: list[KeyChange], last: Last) -> Steps[list[KeyChange]]:
     """Lets each deleted counter return with the number that it had in the end.
 
-    It gets the number that the plan would leave alone if the key were still there.
+    It gets the number that the plan would leave alone if the key were still there. But that may
+    lie below the planned number only if additions alone have led there.
     """
     planned = {
         each.key: each.after for each in changes if each.after and not each.before and each.key in last
@@ -134,4 +135,6 @@ def _spans_of(wanted: set[bytes], keys: Keys, ordered: list[bytes]) -> list[Keys
 def _has_only_additions_steps(earlier: KeyValue, later: KeyValue) -> Steps[bool]:
     since, until = earlier.mod_revision + 1, later.mod_revision
     log = yield from log_steps(Keys(later.key, "key"), since, until, "", 0, values=False)
-    return all(each.stamp and each.stamp.is_addition for each in log.entries)
+    # The versions tell how many changes there were, even if a compaction has cut the log.
+    additions = sum(bool(each.stamp and each.stamp.is_addition) for each in log.entries)
+    return additions == later.version - earlier.version

@@ -111,6 +111,18 @@ def test_a_deleted_counter_returns_with_a_lower_number_only_if_it_has_counted_do
     assert (invoices.value(), stock.value()) == (1000, 95)
 
 
+def test_a_reset_that_a_compaction_hides_does_not_pass_for_counting_down(client, invoices):
+    invoices.add(1000)
+    backup = [client.get("/shop/invoices")]
+    client.put("/shop/invoices", "0")
+    invoices.add()
+    invoices.add()
+    client.compact(client.put("/other", "").revision)
+    client.delete("/shop/invoices")
+    client.history.apply(client.history.plan_restore("/shop", backup))
+    assert invoices.value() == 1000
+
+
 def test_a_counter_that_a_plan_has_lowered_may_rise_again(client, invoices, good):
     invoices.add()
     client.history.revert("/shop", good, jobs=True)
