@@ -169,9 +169,11 @@ class StoreModel:
         is_raise = operation == RAISE_VERSION and arguments[0] > self.version
         if is_raise:
             self.version = arguments[0]
-        if is_raise or (operation == TELL_TIME and self.version):
-            self.steps_back += arguments[-1] < self.told_ms
-            self.told_ms = arguments[-1]
+        is_step_back = operation == CLOCK_STEPPED and arguments[1] < arguments[0]
+        if is_raise or ((operation == TELL_TIME or is_step_back) and self.version):
+            date_ms = arguments[1] if is_step_back else arguments[-1]
+            self.steps_back += date_ms < self.told_ms
+            self.told_ms = date_ms
 
     def _apply(self, index: int, body: bytes) -> list[Any]:
         if self.awaits_bump:

@@ -49,6 +49,15 @@ class BoundedTurns(TurnTimes):
         is_merged = b"*" in word and turn + period > now
         return is_merged or super()._stands_for(word, turn, now, limit, period)
 
+    def cap(self, latest: int) -> bool:
+        """Lets all later turns count as of that time. Returns whether there were any."""
+        if (place := self._count_until(latest)) == len(self._words):
+            return False
+        self._words[place:] = [
+            b"%d%b%b" % (latest, *word.partition(b"*")[1:]) for word in self._words[place:]
+        ]
+        return True
+
     def bound(self, now: int, limit: int, period: int, longest_period: int) -> None:
         """Merges a long value, and also the runs of a limit that has paused, which have all become old."""
         words = self._words

@@ -74,6 +74,7 @@ class RateLimits(Writer):
     ) -> tuple[bytes | None, int]:
         """Returns the new value, or None if it stays, and the earliest turn. Raises ValueError."""
         value, is_bounded = b"" if record is None else record[VALUE], self._state.cluster_version >= 7
+        lease_ms = kept_ms
         if kept_ms is None:
             if is_bounded and bounded_turns.is_foreign(value, now, period):
                 raise ValueError("no turns")
@@ -86,6 +87,9 @@ class RateLimits(Writer):
         times = bounded_turns.BoundedTurns(value) if is_bounded else TurnTimes(value)
         has_changed = bool(unused_ms) and times.remove(unused_ms, now, limit, period)
         has_changed |= times.pull_back(now, period)
+        if lease_ms and isinstance(times, bounded_turns.BoundedTurns):
+            # The lease outlasts each booked turn. Only several steps of the date leave a later one.
+            has_changed |= times.cap(now + lease_ms)
         turn = times.earliest(now, limit, period)
         if turn - now <= wait_ms:
             times.add(turn, limit, period)

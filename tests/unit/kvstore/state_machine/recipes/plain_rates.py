@@ -72,6 +72,12 @@ class PlainRate:
             ]
         return ahead > self.period
 
+    def cap(self, latest):
+        late = [word for word in self.words if self.is_bounded and word[0] > latest]
+        for word in late:
+            word[0] = latest
+        return bool(late)
+
     def earliest(self, now):
         times, limit = [time for time, count in self.words for _ in range(count or 1)], self.limit
         last = now if len(times) < limit else max(now, times[-limit] + self.period)

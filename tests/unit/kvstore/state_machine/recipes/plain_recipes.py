@@ -103,6 +103,7 @@ class PlainRecipes:
                 raise Refusal(codes.BAD_REQUEST)
             kept_ms = 10**12 * rate.has_high_limit
         changes = [unused_ms and rate.give_back(unused_ms, now), rate.pull_back(now)]
+        changes.append(lease in IDLE_LEASES and rate.cap(now + kept_ms))
         turn = rate.earliest(now)
         if has_turn := takes and turn - now <= wait_ms:
             rate.add(turn, now, kept_ms)

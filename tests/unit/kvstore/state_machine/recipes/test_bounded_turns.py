@@ -108,6 +108,16 @@ def test_a_step_back_of_the_date_stops_a_merged_limit_without_a_lease_for_two_pe
     assert b"*" in log.get(b"/r") and ask(log, 300, 1000)[0] <= log.now_ms + 2000
 
 
+@pytest.mark.parametrize("back_ms", [3_600_000, 10**10])
+def test_several_steps_of_the_date_stop_a_limit_no_longer_than_its_lease_and_a_period(back_ms):
+    log = new_log(False)
+    for step_ms in 0, 3_600_000, 0, -4000:
+        log.pass_time(step_ms)
+        assert ask(log, 3, 1000)[1]
+    log.pass_time(-back_ms)
+    assert ask(log, 3, 1000)[0] <= log.now_ms + 3000
+
+
 def test_a_long_value_of_version_6_shrinks_with_its_next_turn():
     log = RecipeLog(7)
     log.put(b"/r", b" ".join([b"-1000", *(b"%d" % (START_MS - 1000 + each) for each in range(1000))]))
