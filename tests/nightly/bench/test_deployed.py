@@ -16,6 +16,7 @@ from bench.deployed.programs import ROOT
 from bench.deployed.results import PUBLISHED, Measured, Part, read_parts
 from bench.deployed.rows import ROWS, WATCHED
 from bench.deployed.trials import Figures, Window
+from tests.harness.waiting import wait_for
 
 RUN = [sys.executable, "-m", "bench.deployed", "--rounds", "1"]
 
@@ -130,7 +131,8 @@ def test_nothing_is_left_after_ctrl_c(tmp_path):
         finally:
             run.send_signal(signal.SIGINT)
     assert run.returncode == 130
-    assert [each for each in started if each.is_running()] == []
+    # A killed grandchild counts as running until the system's first process has reaped it.
+    wait_for(lambda: not any(each.is_running() for each in started), "the end of all its processes")
     assert list(tmp_path.iterdir()) == []
 
 
