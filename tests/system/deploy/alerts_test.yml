@@ -1,5 +1,5 @@
 # Each alert rule on made-up series: when it is silent, and when it is not. For `promtool test rules`.
-rule_files: [../../deploy/prometheus/alerts.yml]
+rule_files: [../../../deploy/prometheus/alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: a cluster that is well
