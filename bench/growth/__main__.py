@@ -1,7 +1,8 @@
 """Measures how the processor time of one node grows with what it carries, beside etcd or another Assent.
 
-Both sides run at once on the loopback interface, and rest in the same seconds. The exit code is 1 if a cost
-grows beyond its bound in AXES, or if a client fails or loses anything. bench/README.md has the method.
+Each size has its own servers. All run at once on the loopback interface and rest in the same seconds, so a
+machine that changes its speed changes all figures alike. The exit code is 1 if a cost grows beyond its bound
+in AXES, or if a client fails or loses anything. bench/README.md has the method.
 """
 
 import argparse
@@ -10,6 +11,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
+from itertools import batched, product
 from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
@@ -102,21 +104,22 @@ def _one_round(sides: Sequence[Side], seconds: float) -> list[Cost]:
     return [Cost(rest_ms, side.operation_ms(rest_ms)) for side, rest_ms in zip(sides, rests)]
 
 
-def measure(name: str, chosen: argparse.Namespace) -> Iterator[list[Cost]]:
-    """Yields the medians of each size: Assent's, and those of the other side if it has this axis."""
+def measure(name: str, chosen: argparse.Namespace) -> list[tuple[Cost, ...]]:
+    """Returns the medians of each size: Assent's, and those of the other side if it has this axis."""
     other = chosen.beside or ((chosen.etcd or programs.newest_etcd()) if name.endswith("etcd") else None)
+    servers = [each for each in (chosen.assent, other) if each]
+    plan = list(product(AXES[name].sizes, enumerate(servers)))
     with ExitStack() as stack:
         sides: list[Side] = []
-        for host, program in zip(loopback_hosts(2), filter(None, (chosen.assent, other))):
+        for host, (size, (is_other, program)) in zip(loopback_hosts(len(plan)), plan):
             directory = stack.enter_context(data_directory(chosen.directory))
             side = stack.enter_context(closing(Side([host, host], directory, None)))
-            side.start(program, name, is_etcd=bool(sides) and not chosen.beside)
+            side.start(program, name, is_etcd=bool(is_other) and not chosen.beside)
+            side.load.ask({"size": size})
             sides.append(side)
-        for size in AXES[name].sizes:
-            for side in sides:
-                side.load.ask({"size": size})
-            rounds = [_one_round(sides, AXES[name].rest_seconds) for _ in range(chosen.rounds)]
-            yield [Cost(*map(median, zip(*costs))) for costs in zip(*rounds)]
+        rounds = [_one_round(sides, AXES[name].rest_seconds) for _ in range(chosen.rounds)]
+    medians = (Cost(*map(median, zip(*costs))) for costs in zip(*rounds))
+    return list(batched(medians, len(servers), strict=True))
 
 
 def complaints(name: str, usual: Cost, large: Cost) -> Iterator[str]:

@@ -1,5 +1,8 @@
 """The benchmark of growth: what fails a run, and that each load carries out its orders."""
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
 from bench.growth import __main__ as growth
@@ -37,3 +40,14 @@ def test_each_axis_of_the_own_client_runs_at_small_sizes(name, monkeypatch):
     monkeypatch.setattr(growth, "OPERATIONS", 3)
     chosen = growth.run.shared_options("", "").parse_args(["--rounds", "1"])
     assert [len(costs) for costs in growth.measure(name, chosen)] == [1, 1]
+
+
+def test_a_machine_that_slows_down_makes_no_cost_grow(monkeypatch):
+    clock = SimpleNamespace(now=0.0, sleep=lambda seconds: setattr(clock, "now", clock.now + seconds))
+    clock.monotonic = lambda: clock.now
+    side = Mock(spent_ms=lambda: clock.now**2, operation_ms=lambda _: clock.now)
+    monkeypatch.setattr(growth, "time", clock)
+    monkeypatch.setattr(growth, "Side", lambda *_: side)
+    chosen = growth.run.shared_options("", "").parse_args([])
+    usual, large = growth.measure("topics-own", chosen)
+    assert usual == large and usual[0].rest_ms > 0
