@@ -222,7 +222,7 @@ campaign-django: $(VENV)/.test $(VENV)/.psycopg
 	  --postgres $(firstword $(wildcard /usr/lib/postgresql/*/bin) .)
 
 ## [AXES=watches-own] Measure how the cost grows with watches, leases, connections, waiters and workers;
-## ten minutes; needs golang-go and golang-etcd-server-dev
+## five minutes; needs golang-go and golang-etcd-server-dev
 campaign-growth: $(VENV)/.run
 	$(BIN)/python -m bench.growth $(if $(AXES),--axes $(AXES))
 
