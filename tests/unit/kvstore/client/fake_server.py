@@ -23,6 +23,7 @@ from kvstore.protocol.admin import Member, Membership, encode_membership
 from kvstore.protocol.locks import UNCLAIMED, WAITING
 from kvstore.protocol.users import user_tag_and_body
 from kvstore.state_machine.state_machine import StoreMachine
+from kvstore.testing.ports import free_ports
 from kvstore.watch.hub import MAX_STREAMS, WatchHub
 from tests.harness.old_commands import version_bodies
 from tests.harness.systems import IS_POSIX
@@ -60,8 +61,7 @@ class FakeNode:
         self._is_mute = False  # changes only between two turns, because a turn reads all that comes meanwhile
         self.lags = False  # applies nothing more
         self.stream_messages_to_lose = 0
-        self.client_endpoint = "tcp://127.0.0.1:*"
-        self.watch_endpoint = "tcp://127.0.0.1:*"
+        self.client_endpoint, self.watch_endpoint = (f"tcp://127.0.0.1:{port}" for port in free_ports(2))
         self._router: zmq.Socket[bytes] | None = None
         self._publisher: zmq.Socket[bytes] | None = None
         self._topics: set[bytes] = set()
@@ -81,8 +81,6 @@ class FakeNode:
         context = self.cluster.context
         self._router = self._bind(context.socket(zmq.ROUTER), self.client_endpoint)
         self._publisher = self._bind(context.socket(zmq.XPUB), self.watch_endpoint)
-        self.client_endpoint = self._router.getsockopt_string(zmq.LAST_ENDPOINT)
-        self.watch_endpoint = self._publisher.getsockopt_string(zmq.LAST_ENDPOINT)
 
     def _bind(self, unbound: zmq.Socket[bytes], endpoint: str) -> zmq.Socket[bytes]:
         unbound.setsockopt(zmq.LINGER, 0)
