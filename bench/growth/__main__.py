@@ -1,8 +1,8 @@
 """Measures how the processor time of one node grows with what it carries, beside etcd or another Assent.
 
 Each size has its own servers. All run at once on the loopback interface and rest in the same seconds, so a
-machine that changes its speed changes all figures alike. The exit code is 1 if a cost grows beyond its bound
-in AXES, or if a client fails or loses anything. bench/README.md has the method.
+machine that changes its speed changes all costs at rest alike. The exit code is 1 if a cost grows beyond its
+bound in AXES, or if a client fails or loses anything. bench/README.md has the method.
 """
 
 import argparse
